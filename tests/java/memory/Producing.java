@@ -94,6 +94,27 @@ public final class Producing {
         return "a burst gets the whole limit, and the buffers that idle producers have cached are dropped for it";
     }
 
+    /** The futures of such records take several times the size of their batches. */
+    static String smallRecords() throws Exception {
+        long limit = bean("MemoryLimitBytes");
+        Stalled stalled = new Stalled();
+        long before = liveBytes();
+        stalled.fill(20);
+        long bytes = liveBytes() - before;
+        check(bytes > 0.75 * limit && bytes < 1.25 * limit, "small records take " + bytes + " bytes of the heap");
+        stalled.resume();
+        stalled.stall();
+        check(stalled.fill() > 0.9 * limit, "the objects of acknowledged records are still charged");
+        stalled.resume();
+        stalled.producer.close();
+        return "records of 20 bytes take " + bytes + " bytes of the heap with their futures";
+    }
+
+    private static long liveBytes() {
+        System.gc();
+        return Runtime.getRuntime().totalMemory() - Runtime.getRuntime().freeMemory();
+    }
+
     static String nonBlocking() throws Exception {
         for (int maxBlockMs : new int[] {0, 200}) {
             Stalled stalled = new Stalled(maxBlockMs);
@@ -288,16 +309,20 @@ public final class Producing {
             }
         }
 
-        /** Sends until the buffer is exhausted, and returns the bytes that it holds. */
         long fill() throws Exception {
+            return fill(RECORD_BYTES);
+        }
+
+        /** Sends until the buffer is exhausted, and returns the bytes that it holds. */
+        long fill(int recordBytes) throws Exception {
             while (true) {
-                Future<?> future = producer.send(record(RECORD_BYTES));
+                Future<?> future = producer.send(record(recordBytes));
                 if (future.isDone()) {
                     try {
                         throw new AssertionError("a stalled producer has sent " + future.get());
                     } catch (ExecutionException e) {
                         check(e.getCause() instanceof BufferExhaustedException, e.toString());
-                        return (long) sent.size() * RECORD_BYTES;
+                        return (long) sent.size() * recordBytes;
                     }
                 }
                 sent.add(future);

@@ -14,11 +14,21 @@ final class Producers {
     private final Limit limit;
     private final Quotas quotas = new Quotas();
     private final Map<Object, LimitedPool> pools = new WeakHashMap<>();
+    /** The records of the batch that this thread has found full. A batch does not know its pool, but the thread goes there next. */
+    private final ThreadLocal<Integer> fullBatchRecords = ThreadLocal.withInitial(() -> 0);
     private long waits;
     private boolean isStopped;
 
     Producers(Limit limit) {
         this.limit = limit;
+    }
+
+    /** The caller holds the lock of the batch's partition. */
+    void noteFull(Object batch) throws ReflectiveOperationException {
+        Object builder = Members.get(batch, "recordsBuilder");
+        if (Members.get(builder, "appendStream") != Members.get(builder, "CLOSED_STREAM")) {
+            fullBatchRecords.set((Integer) Members.get(batch, "recordCount"));
+        }
     }
 
     /** The caller holds the pool's lock. */
@@ -35,6 +45,10 @@ final class Producers {
         long limitBytes = limit.forProducers();
         long usedBytes = limited.usedBytes(pool);
         quotas.count(limited.quota, usedBytes, limited.cachedBytes(pool));
+        if (wantedBytes > 0) {
+            quotas.addRecords(limited.quota, fullBatchRecords.get());
+            fullBatchRecords.set(0);
+        }
         limited.noteTimeout(timeoutMs);
         long batchBytes = limited.inWholeBatches(wantedBytes);
         long quotaBytes = quotas.capacityBytes(limited.quota, batchBytes, limited.hasWaiters(pool), limitBytes, nowMs);

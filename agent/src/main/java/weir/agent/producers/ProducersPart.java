@@ -12,7 +12,8 @@ import weir.agent.memory.Limit;
 /** Turns the limit on the producers' buffers on and off. */
 public final class ProducersPart extends Part {
     private final Limit limit;
-    private final Patcher patcher;
+    private final Patcher pools;
+    private final Patcher batches;
     /** Null while the part is off. */
     private volatile Producers producers;
     /** A producer's thread sets it, and the next tick stops the part, because that needs the lock of every pool. */
@@ -22,10 +23,11 @@ public final class ProducersPart extends Part {
     public ProducersPart(Instrumentation jvm, Limit limit) {
         super("producers");
         this.limit = limit;
-        patcher = new Patcher(jvm, BufferPoolPatch::appliesTo, BufferPoolPatch::new, null);
+        pools = new Patcher(jvm, BufferPoolPatch::appliesTo, BufferPoolPatch::new, null);
+        batches = new Patcher(jvm, BatchPatch::appliesTo, BatchPatch::new, null);
     }
 
-    /** The buffers that the producers use or cache. */
+    /** The buffers that the producers use or cache, and the objects of their records. */
     public long heldBytes() {
         Producers active = producers;
         return active == null ? 0 : active.heldBytes();
@@ -40,12 +42,8 @@ public final class ProducersPart extends Part {
     /** Frees the buffers of all acknowledged batches. */
     public void dropCaches() {
         Producers active = producers;
-        try {
-            if (active != null) {
-                active.dropCaches(0);
-            }
-        } catch (ReflectiveOperationException e) {
-            failure = e;
+        if (active != null) {
+            attempt(() -> active.dropCaches(0));
         }
     }
 
@@ -59,15 +57,21 @@ public final class ProducersPart extends Part {
             Producers started = new Producers(limit);
             producers = started;
             failure = null;
-            ProducerProbe.listener = (pool, request) -> adjust(started, pool, (int) request[0], request[1]);
-            patcher.install();
+            ProducerProbe.poolListener = (pool, request) -> attempt(() -> started.adjust(pool, (int) request[0], request[1]));
+            ProducerProbe.batchListener = batch -> attempt(() -> started.noteFull(batch));
+            pools.install();
+            batches.install();
         }
         return "sharing the limit of " + limit.bytes() + " bytes";
     }
 
-    private void adjust(Producers active, Object pool, int wantedBytes, long timeoutMs) {
+    private interface Action {
+        void run() throws ReflectiveOperationException;
+    }
+
+    private void attempt(Action action) {
         try {
-            active.adjust(pool, wantedBytes, timeoutMs);
+            action.run();
         } catch (Throwable e) {
             if (!Part.isExhaustion(e)) {
                 failure = e;
@@ -78,21 +82,24 @@ public final class ProducersPart extends Part {
     @Override
     protected void stop() throws Exception {
         Producers ended = producers;
-        ProducerProbe.listener = null;
+        ProducerProbe.poolListener = null;
+        ProducerProbe.batchListener = null;
         producers = null;
         try {
             if (ended != null) {
                 ended.stop();
             }
         } finally {
-            patcher.remove();
+            pools.remove();
+            batches.remove();
         }
     }
 
     @Override
     protected void tick() throws ReflectiveOperationException {
         if (producers != null) {
-            patcher.check();
+            pools.check();
+            batches.check();
             if (failure != null) {
                 throw new UnsupportedOperationException("unrecognized Kafka release: " + Text.reason(failure));
             }

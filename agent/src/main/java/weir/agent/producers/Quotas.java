@@ -14,6 +14,8 @@ final class Quotas {
     static final long UNLIMITED = Long.MAX_VALUE;
     /** A producer counts as short for this long, so that it keeps its claim between two waits. */
     private static final long SHORT_MS = 2000;
+    /** Kafka keeps a future and a callback for each record until it is acknowledged. They can be several times its size in the batch. */
+    private static final int RECORD_OBJECT_BYTES = 160;
 
     private List<Quota> quotas = new ArrayList<>();
     private long usedBytes;
@@ -29,15 +31,27 @@ final class Quotas {
     /** Forgets the producers that have been closed or collected. */
     void retain(Collection<Quota> open) {
         quotas = new ArrayList<>(open);
-        usedBytes = quotas.stream().mapToLong(quota -> quota.usedBytes).sum();
+        usedBytes = quotas.stream().mapToLong(Quota::usedBytes).sum();
         cachedBytes = quotas.stream().mapToLong(quota -> quota.cachedBytes).sum();
     }
 
-    void count(Quota quota, long newUsedBytes, long newCachedBytes) {
-        usedBytes += newUsedBytes - quota.usedBytes;
+    /** Buffers that have returned take their share of the records' objects with them. */
+    void count(Quota quota, long newBufferBytes, long newCachedBytes) {
+        usedBytes -= quota.usedBytes();
+        if (newBufferBytes < quota.bufferBytes) {
+            quota.objectBytes = (long) ((double) quota.objectBytes * newBufferBytes / quota.bufferBytes);
+        }
+        quota.bufferBytes = newBufferBytes;
+        usedBytes += quota.usedBytes();
         cachedBytes += newCachedBytes - quota.cachedBytes;
-        quota.usedBytes = newUsedBytes;
         quota.cachedBytes = newCachedBytes;
+    }
+
+    /** Their batch may have been acknowledged meanwhile. */
+    void addRecords(Quota quota, int records) {
+        long bytes = quota.bufferBytes == 0 ? 0 : (long) records * RECORD_OBJECT_BYTES;
+        quota.objectBytes += bytes;
+        usedBytes += bytes;
     }
 
     /** The size that the producer's pool must have now, or {@link #UNLIMITED}. It always holds the largest batch that is wanted. */
@@ -48,14 +62,14 @@ final class Quotas {
         }
         int active = 1;
         for (Quota other : quotas) {
-            active += other != quota && (other.usedBytes > 0 || nowMs < other.shortUntilMs) ? 1 : 0;
+            active += other != quota && (other.bufferBytes > 0 || nowMs < other.shortUntilMs) ? 1 : 0;
         }
         long freeBytes = limitBytes;
         for (Quota other : quotas) {
-            freeBytes -= other == quota ? 0 : Math.max(other.usedBytes, nowMs < other.shortUntilMs ? limitBytes / active : 0);
+            freeBytes -= other == quota ? 0 : Math.max(other.usedBytes(), nowMs < other.shortUntilMs ? limitBytes / active : 0);
         }
-        long bytes = Math.max(quota.largestBytes, Math.max(freeBytes, limitBytes / 8 / active));
-        return hasWaiters || quota.usedBytes + wantedBytes > bytes ? bytes : UNLIMITED;
+        long bytes = Math.max(quota.largestBytes, Math.max(freeBytes, limitBytes / 8 / active) - quota.objectBytes);
+        return hasWaiters || quota.bufferBytes + wantedBytes > bytes ? bytes : UNLIMITED;
     }
 
     /** The producer waits for the limit, and not for its own buffer.memory. */
@@ -84,10 +98,16 @@ final class Quotas {
     /** One producer. */
     static final class Quota {
         /** Its batches, and what its waiting threads have gathered. */
-        private long usedBytes;
+        private long bufferBytes;
+        /** The objects of the records in its full batches. */
+        private long objectBytes;
         /** The buffers in its free list. */
         private long cachedBytes;
         private long largestBytes;
         private long shortUntilMs = Long.MIN_VALUE;
+
+        private long usedBytes() {
+            return bufferBytes + objectBytes;
+        }
     }
 }
