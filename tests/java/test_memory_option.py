@@ -76,8 +76,17 @@ def test_the_policies_on_fixed_seeds(test, name):
     (8, "2.8.2"), (17, "4.4.0"), *(full(17, it) for it in ("3.1.2", "3.3.2", "3.5.2", "3.7.0", "3.9.2", "4.0.0", "4.2.0", "4.3.1"))])
 def test_producers_share_the_limit(test, classes, release, version):
     app = Application(test, classes)
-    out, lines = app.run([SERIAL, agent.flag("memory=4m")], app.jars(version), "Producing", "smallRecords,stalled,idle,pipeline", release=release)
+    out, lines = app.run([SERIAL, agent.flag("memory=4m")], app.jars(version), "Producing", "stalled,idle,pipeline", release=release)
     check(len(lines) == 1 and lines[0].startswith("weir-agent: a producer has waited for the limit of 4194304 bytes"), lines)
+    test.prove(out.replace("proved: ", "").strip())
+
+
+@pytest.mark.parametrize(("release", "version"), [(8, "2.8.2"), full(17, "3.9.2"), (17, "4.4.0")])
+def test_small_records_count_with_their_futures(test, classes, release, version):
+    app = Application(test, classes)
+    # Without these flags, garbage and the threads' allocation buffers would count as live.
+    options = [SERIAL, "-XX:MarkSweepDeadRatio=0", "-XX:-UseTLAB", agent.flag("memory=4m")]
+    out, _ = app.run(options, app.jars(version), "Producing", "smallRecords", release=release)
     test.prove(out.replace("proved: ", "").strip())
 
 

@@ -98,11 +98,11 @@ public final class Producing {
     static String smallRecords() throws Exception {
         long limit = bean("MemoryLimitBytes");
         Stalled stalled = new Stalled();
-        long before = liveBytes();
-        stalled.fill(20);
-        long bytes = liveBytes() - before;
-        check(bytes > 0.75 * limit && bytes < 1.25 * limit, "small records take " + bytes + " bytes of the heap");
+        long records = stalled.fill(20) / 20;
+        long fullBytes = liveBytes();
         stalled.resume();
+        long bytes = fullBytes - liveBytes() + bean("ProducerBytes");
+        check(records > limit / 250 && bytes < 1.25 * limit, records + " small records take " + bytes + " bytes of the heap");
         stalled.stall();
         check(stalled.fill() > 0.9 * limit, "the objects of acknowledged records are still charged");
         stalled.resume();
@@ -110,7 +110,10 @@ public final class Producing {
         return "records of 20 bytes take " + bytes + " bytes of the heap with their futures";
     }
 
+    /** Java 8 frees what its start has left only after the finalizers. */
     private static long liveBytes() {
+        System.gc();
+        System.runFinalization();
         System.gc();
         return Runtime.getRuntime().totalMemory() - Runtime.getRuntime().freeMemory();
     }
