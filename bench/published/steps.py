@@ -50,7 +50,6 @@ STEPS = {
 CARRIED_OVER = {
     "overload-steps": "backlog readers at one, two and four times the sustainable rate",
     "ordinary-days": "ordinary days",
-    "simulated-seeks": "simulated applications that seek",
     "cold-jvm": "a JVM that is not warm",
     "framework-memory": "Spring Boot, Connect and Flink",
     "buffer-cache": "the flag on Kafka 4.4.0",
