@@ -195,7 +195,7 @@ final class GuardPolicy {
         return Math.max(0, capacityBytes - floorBytes);
     }
 
-    /** It is at least a sixteenth of the heap above the floor, because collectors do not measure more exactly. */
+    /** It is at least a sixteenth of the heap above the floor, because collectors do not measure more exactly. ZGC needs twice that. */
     long ceilingBytes() {
         int next = 1;
         while (next < WAIT_SECONDS.length - 1 && WAIT_SECONDS[next] * 1000L < longestWaitMs) {
@@ -203,7 +203,7 @@ final class GuardPolicy {
         }
         double progress = Math.min(1, (longestWaitMs / 1000.0 - WAIT_SECONDS[next - 1]) / (WAIT_SECONDS[next] - WAIT_SECONDS[next - 1]));
         double share = CEILINGS[next - 1] + progress * (CEILINGS[next] - CEILINGS[next - 1]);
-        return floorBytes + Math.max(capacityBytes / 16, (long) (share * headroomBytes()));
+        return floorBytes + Math.max(capacityBytes / (isConcurrent ? 8 : 16), (long) (share * headroomBytes()));
     }
 
     private long suspicionBytes() {
