@@ -4,8 +4,8 @@ package weir.agent.memory;
 final class CollectionBudget {
     /** The rest of the 2 % is for a collection that takes longer than the one before it. */
     private static final int TIME_PER_COLLECTION = 60;
-    /** A long calm pays for no more collections in a row. */
-    private static final int MAX_SAVED_COLLECTIONS = 3;
+    /** A long calm pays for no more collections in a row. A sliding window needs three, and the later ones can take twice as long. */
+    private static final int MAX_SAVED_COLLECTIONS = 6;
 
     /** The time up to which the collections so far are paid. */
     private long paidUntilMs;
