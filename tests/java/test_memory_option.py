@@ -183,8 +183,10 @@ def test_an_application_that_needs_more_records_to_free_any_gets_them(test, clas
 
 
 @pytest.mark.seconds(10)
-@pytest.mark.parametrize(("kind", "collector"), [("batch", G1), ("window", SERIAL), full("batch", SERIAL), full("window", G1)])
-def test_an_application_whose_records_fill_most_of_the_heap_is_not_slowed(test, classes, kind, collector):
+@pytest.mark.parametrize(("kind", "collector", "idle_ms"), [
+    ("batch", G1, 0), ("window", SERIAL, 0), full("batch", SERIAL, 0), full("window", G1, 60_000)])
+def test_an_application_whose_records_fill_most_of_the_heap_is_not_slowed(test, classes, kind, collector, idle_ms):
+    """With G1, only three forced collections tell a window from a slow worker. The JVM must be old enough for them to stay within 2 %."""
     # The clients, the fetches and one poll take about a sixth more.
-    figures, warnings = Application(test, classes, RECORDS).keep(kind, [collector, "-Dpercent=60"])
+    figures, warnings = Application(test, classes, RECORDS).keep(kind, [collector, "-Dpercent=60", f"-Didle.ms={idle_ms}"])
     check(figures["held_ms"] == warnings == 0, figures, warnings)

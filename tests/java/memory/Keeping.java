@@ -42,6 +42,7 @@ public final class Keeping {
         settings.put("group.id", UUID.randomUUID().toString());
         settings.put("auto.offset.reset", "earliest");
         watchCollections();
+        Thread.sleep(Long.getLong("idle.ms", 0));
         Consumer<byte[]> application = application(args[0]);
         KafkaConsumer<byte[], byte[]> consumer = new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer());
         consumer.subscribe(Collections.singleton("kept"), new ConsumerRebalanceListener() {
