@@ -140,6 +140,10 @@ public final class BusyHeap implements Pool.Holder {
         expect(decode(45), "accepted");
         live.clear();
         expect(decode(80), "accepted");
+        System.gc();
+        live.add(new byte[70 * MIB]);
+        live.set(0, new byte[2 * MIB]);
+        expect(decode(68), "accepted");
         System.out.println("proved: an array that fits in the free heap but in none of its gaps is refused");
     }
 

@@ -149,9 +149,9 @@ public final class Headroom {
         return usedBytes;
     }
 
-    /** What the largest gap in the heap lacks for this array, or a negative number. The other threads get a step of it. */
+    /** What the heap's largest gap lacks for this array. There is no margin, because an equal array has often left that gap. */
     private long gapShortageBytes(long arrayBytes) {
-        LongSupplier shortage = () -> layout().footprintBytes(arrayBytes) + stepBytes - layout().largestGapBytes();
+        LongSupplier shortage = () -> layout().footprintBytes(arrayBytes) - layout().largestGapBytes();
         long bytes = shortage.getAsLong();
         if (bytes > 0) {
             Collector.collect();
