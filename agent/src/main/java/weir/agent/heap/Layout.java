@@ -2,6 +2,8 @@ package weir.agent.heap;
 
 import java.lang.management.ManagementFactory;
 import java.lang.management.MemoryType;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import javax.management.JMException;
@@ -36,18 +38,19 @@ final class Layout {
 
     /** The largest gap between G1's large arrays, once the other objects have filled the lowest gaps. Garbage counts as live. */
     long largestGapBytes() {
+        List<Long> gapEnds = new ArrayList<>();
         Matcher region = FIXED_REGION.matcher(hasFixedRegions ? vmInfo() : "");
-        if (!region.find()) {
+        while (region.find()) {
+            gapEnds.add(Long.parseLong(region.group(1)) * regionBytes);
+        }
+        if (gapEnds.isEmpty()) {
             return Long.MAX_VALUE;
         }
-        long movableBytes = Collector.usedBytes() - regionBytes;
-        while (region.find()) {
-            movableBytes -= regionBytes;
-        }
+        long movableBytes = Collector.usedBytes() - gapEnds.size() * regionBytes;
+        gapEnds.add(maxBytes);
         long largestBytes = 0;
-        region.reset();
-        for (long start = 0; start < maxBytes; ) {
-            long end = region.find() ? Long.parseLong(region.group(1)) * regionBytes : maxBytes;
+        long start = 0;
+        for (long end : gapEnds) {
             largestBytes = Math.max(largestBytes, end - start - Math.max(0, movableBytes));
             movableBytes -= end - start;
             start = end + regionBytes;
