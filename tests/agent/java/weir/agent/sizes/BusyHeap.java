@@ -143,7 +143,7 @@ public final class BusyHeap implements Pool.Holder {
         System.gc();
         live.add(new byte[70 * MIB]);
         live.set(0, new byte[2 * MIB]);
-        expect(decode(68), "accepted");
+        expect(decode(70), "accepted");
         System.out.println("proved: an array that fits in the free heap but in none of its gaps is refused");
     }
 
