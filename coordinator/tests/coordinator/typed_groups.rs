@@ -296,6 +296,11 @@ fn a_streams_member_gets_its_tasks_again_after_a_lost_response() {
 
 #[test]
 fn a_leaving_streams_member_is_logged_and_starts_the_retention_of_offsets() {
+    // Neither a classic client's invalid JoinGroup nor one that gets MEMBER_ID_REQUIRED shortens it.
+    [3_000, 10_000].into_iter().for_each(leave_and_let_a_classic_client_try);
+}
+
+fn leave_and_let_a_classic_client_try(session_timeout_ms: i32) {
     const DAY_MS: i64 = 24 * 3_600_000;
     let mut world = World::load(Vec::new(), 0);
     let partitions =
@@ -325,9 +330,8 @@ fn a_leaving_streams_member_is_logged_and_starts_the_retention_of_offsets() {
         })
     });
     assert!(notices.iter().any(|it| it.to_string().ends_with("member 1 left")), "{notices:?}");
-    // A classic client's invalid request does not replace the group.
     let join = weir_coordinator::JoinGroup {
-        session_timeout_ms: 3_000,
+        session_timeout_ms,
         ..crate::harness::Broker::default().join_request("g", "")
     };
     world.run(|shard, now_ms| ((), shard.handle(now_ms, Token(0), Command::JoinGroup(join))));

@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::check_writable;
 use super::membership::{Update, new_member_id};
 use super::migration::{
     DECODE_FACTOR, PROTOCOL_TYPE, common_protocol, decode_subscription, encode_assignment, to_partitions,
 };
-use super::{check_writable, queue_records};
 use crate::command::{
     Command, Effects, Heartbeat, JoinGroup, JoinGroupReply, LeaveGroup, LeaveGroupMemberReply, Missed, Reply,
     SyncGroup, SyncGroupReply, Token,
@@ -79,9 +79,7 @@ impl Turn<'_> {
             Command::JoinGroup(request) if consumer.member_count() == 0 => {
                 if request.member_id.is_empty() {
                     consumer.dissolve();
-                    queue_records(group, None);
-                    group.become_simple(self.wall_ms());
-                    self.publish(group);
+                    self.replace_with_classic(group);
                 }
                 return Some(Command::JoinGroup(request));
             }

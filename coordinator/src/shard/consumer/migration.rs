@@ -134,6 +134,16 @@ impl<'a> Turn<'a> {
         Ok(held)
     }
 
+    /// Replaces a dissolved consumer or streams group with an empty classic group. That has a protocol type and a record, so the
+    /// retention of its offsets starts now, even if no member completes its join.
+    pub(in crate::shard) fn replace_with_classic(&mut self, group: &mut Group) {
+        queue_records(group, None);
+        group.restore(0, Some(PROTOCOL_TYPE.into()), None, Some(self.wall_ms()), false);
+        let record = self.group_record(group, 0, |it| Arc::clone(&it.assignment));
+        queue_records(group, record.ok());
+        self.publish(group);
+    }
+
     /// Converts a consumer group that has only classic members into a classic group in `generation`, if the
     /// migration policy, the memory and the record size allow it. Otherwise the consumer group keeps serving
     /// those members.

@@ -117,8 +117,7 @@ impl Shard {
             return None;
         }
         group.outbox.get_or_insert_default().extend(typed.tombstones().into());
-        group.become_simple(turn.wall_ms());
-        turn.publish(group);
+        turn.replace_with_classic(group);
         let id = Arc::clone(&group.id);
         self.settle(&id);
         Some(command)

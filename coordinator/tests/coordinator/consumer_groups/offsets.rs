@@ -119,3 +119,26 @@ fn retention_counts_from_when_the_group_became_empty_also_after_a_restart() {
         }
     }
 }
+
+#[test]
+fn a_classic_client_that_never_completes_its_join_does_not_shorten_the_retention() {
+    for restarts in [false, true] {
+        let mut world = World::new(settings());
+        world.set_topic("t", 4);
+        commit(&mut world, 0);
+        world.now_ms += i64::from(8 * DAY_MS);
+        world.heartbeat(beat("a", 0, &[])).unwrap();
+        world.heartbeat(beat("a", -1, &[])).unwrap();
+        let Command::JoinGroup(request) = join("", None, &[]) else { unreachable!() };
+        let reply = world.call(Command::JoinGroup(JoinGroup { api_version: 9, ..request }));
+        assert!(format!("{reply:?}").contains("MemberIdRequired"), "{reply:?}");
+        for (days, expected) in [(1, 1), (5, 1), (2, 0)] {
+            world.advance(days * DAY_MS);
+            world.write_all();
+            assert_eq!(stored(&world).len(), expected, "{days} more days, {restarts}");
+            if restarts {
+                world.restart();
+            }
+        }
+    }
+}
