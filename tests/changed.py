@@ -74,6 +74,7 @@ RULES = {
     r"tests/compat/api/": {QUICK},
     r"tests/compat/": tests("compat", "deploy", "install"),
     r"tests/kafka_suite/": tests("kafka_suite"),
+    r"tests/java/memory/": tests("java/memory_option"),
     r"tests/agent/java/": tests("agent", "java/soft_limit", "java/memory_option"),
 }
 
