@@ -6,6 +6,7 @@ import random
 import shutil
 import ssl
 import subprocess
+import time
 import urllib.error
 import urllib.request
 
@@ -276,6 +277,29 @@ def test_a_certificate_outside_its_dates_stops_only_its_listener(test, days, cau
     wait_until(lambda: not health(server)["problems"], "the renewed certificate is in use")
     equal(listeners.connect("SSL").produce("t", 0, wire.batch([b"x"])), (0, 1), "Produce over TLS")
     test.prove("the broker starts, reports the certificate, and serves the listener after its renewal")
+
+
+@pytest.mark.seconds(8)
+def test_the_dates_of_an_intermediate_authority_count_like_those_of_its_certificate(test):
+    test.expect_errors("expired on")
+    listeners = Listeners(test.scratch, SSL="SSL")
+    expired, expiring = (listeners.authority.intermediate(name, days) for name, days in (("expired", (-9, -2)), ("expiring", (-9, 3))))
+    store, old = listeners.identity.pem, expired.issue("old", subject="/CN=broker", days=(-5, 90))
+    shutil.copy(old.pem, store)
+    server = start(test, listeners)
+    wait_until(lambda: '"CN=expired" expired on' in health(server)["problems"].get("tls_certificate", ""), "/health names the authority")
+    shutil.copy(expired.issue("renewed", subject="/CN=broker").pem, store)
+    wait_until(lambda: server.log.read_text().count("TLS certificate loaded") == 2, "a renewal under the authority that is in use")
+    test.prove("an expired intermediate authority is reported, and may stay in use, because peers may trust it directly")
+
+    shutil.copy(expiring.issue("new", subject="/CN=broker").pem, store)
+    wait_until(lambda: not health(server)["problems"], "the valid chain is in use")
+    server.said_soon("WARN", "certificate expires on", "CN=expiring")
+    check(server.metric("weir_tls_certificate_expiry_timestamp_seconds") < time.time() + 4 * 24 * 3600, "the expiry metric")
+    shutil.copy(old.pem, store)
+    server.said_soon("keeping the previous", '"CN=expired" expired on')
+    equal(listeners.connect("SSL").produce("t", 0, wire.batch([b"x"])), (0, 0), "Produce over TLS")
+    test.prove("its expiry is announced, and an expired one does not replace a valid one")
 
 
 @pytest.mark.seconds(8)

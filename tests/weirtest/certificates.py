@@ -75,6 +75,12 @@ class Authority:
         it.pem.write_text(it.key.read_text() + it.certificate.read_text() + self.certificate.read_text())
         return it
 
+    def intermediate(self, name, days):
+        """A new authority that this one has signed. `days` is its validity from now on."""
+        it, signed = Authority(self.directory, name), self.issue(name, names="DNS:localhost\nbasicConstraints=critical,CA:true", days=days)
+        it.key, it.certificate = signed.key, signed.certificate
+        return it
+
     def crl(self, *revoked, days=(-1, 7)):
         """The text of a CRL with these identities and those revoked before. `days` is its validity from now on."""
         signer = ["openssl", "ca", "-config", self.directory / "ca.cnf", "-cert", self.certificate, "-keyfile", self.key]

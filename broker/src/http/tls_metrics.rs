@@ -24,7 +24,7 @@ pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Disco
     let of_controller = |name: &str| Some((listener?.name.as_str(), controller.get(name)? as i64));
     let (mut expiries, mut failures) = (BTreeMap::new(), BTreeMap::new());
     for (listener, status) in tls.statuses(broker.role.dialers()) {
-        expiries.extend(status.certificate.map(|it| (listener, it.not_after)));
+        expiries.extend(status.certificate.map(|it| (listener, it.first_to_expire().not_after)));
         failures.insert(listener, status.is_stale);
     }
     // On a combined node, the controller's listener has the same name as the broker's connections to it.

@@ -16,6 +16,11 @@ const TLS_CONFIG_BYTES: u64 = 16 * 1024;
 /// the peers that check it suffer. Later, such a certificate may stay in use, but it never replaces another.
 pub(crate) type Tolerance<'a> = &'a dyn Fn(&Certificate) -> bool;
 
+/// The tolerance of a reload, while `current` is in use.
+pub(crate) fn is_in_use(current: &Certificate, new: &Certificate) -> bool {
+    current.chain().any(|it| it == new)
+}
+
 /// The state of the stores that a listener uses, or the connections to such a listener.
 #[derive(Default)]
 pub(crate) struct Status {
@@ -29,7 +34,7 @@ impl Status {
     pub(crate) fn merge(&mut self, other: Self) {
         self.is_stale |= other.is_stale;
         let certificates = self.certificate.take().into_iter().chain(other.certificate);
-        self.certificate = certificates.min_by_key(|it| it.not_after);
+        self.certificate = certificates.min_by_key(|it| it.first_to_expire().not_after);
     }
 }
 

@@ -28,7 +28,7 @@ use weir_net::tls::{
 use crate::net::peer::Dialer;
 use crate::net::registry::Registry;
 use crate::net::reloading::Reloading;
-use crate::net::tls_source::{Source, Status, Tolerance};
+use crate::net::tls_source::{Source, Status, Tolerance, is_in_use};
 use crate::plan::{Layout, TlsBudgets};
 use crate::runtime::now_ms;
 use crate::telemetry::Telemetry;
@@ -144,7 +144,7 @@ fn load(
     budgets: &TlsBudgets,
     old: Option<&Loaded>,
 ) -> Result<Loaded, String> {
-    let is_tolerated = |new: &Certificate| old.is_none_or(|old| old.tls.certificate() == new);
+    let is_tolerated = |new: &Certificate| old.is_none_or(|old| is_in_use(old.tls.certificate(), new));
     let has_peer = serves_brokers(config, listener);
     let loaded = source.load(
         budgets,
@@ -300,6 +300,7 @@ impl Tls {
         for (listener, status) in self.statuses(dialers) {
             let Some(certificate) = status.certificate else { continue };
             let problem = date_problem(listener, &certificate);
+            let certificate = certificate.first_to_expire();
             let is_recent = |(at, was_refused): &(Instant, bool)| {
                 at.elapsed() < EXPIRY_WARNING_EVERY && *was_refused == problem.is_some()
             };
@@ -307,10 +308,14 @@ impl Tls {
                 warned.remove(listener);
             } else if !warned.get(listener).is_some_and(is_recent) {
                 warned.insert(listener.to_owned(), (Instant::now(), problem.is_some()));
-                let expiry = certificate.expiry();
+                let (subject, expiry) = (&certificate.subject, certificate.expiry());
                 match &problem {
                     Some(problem) => tracing::error!("{problem}"),
-                    None => tracing::warn!(listener, "the TLS certificate expires on {expiry}; replace it"),
+                    None => tracing::warn!(
+                        listener,
+                        ?subject,
+                        "the TLS certificate expires on {expiry}; replace it"
+                    ),
                 }
             }
             problems.extend(problem);

@@ -46,12 +46,25 @@ pub struct Certificate {
     pub(super) common_name: Option<String>,
     pub(super) public_key: Vec<u8>,
     pub(super) is_version_1: bool,
+    is_self_issued: bool,
+    /// Whether this is the `intermediate` of another certificate.
+    pub(super) is_intermediate: bool,
+    /// The issuer that a key store's chain has for its first certificate, unless it is a root. Certificates further up do not
+    /// count, because they often are cross-signed roots that peers do not need.
+    intermediate: Option<Box<Certificate>>,
 }
 
 impl Certificate {
     pub(super) fn parse(der: &[u8]) -> Result<Self, CertificateError> {
         let (_, it) = x509_parser::parse_x509_certificate(der).map_err(CertificateError::Malformed)?;
         Self::of(&it)
+    }
+
+    /// Parses the first certificate of a key store's chain, which `next` follows.
+    pub(super) fn parse_own(der: &[u8], next: Option<&[u8]>) -> Result<Self, CertificateError> {
+        let issuer = next.and_then(|der| Self::parse(der).ok()).filter(|it| !it.is_self_issued);
+        let intermediate = issuer.map(|it| Box::new(Certificate { is_intermediate: true, ..it }));
+        Ok(Certificate { intermediate, ..Self::parse(der)? })
     }
 
     pub(super) fn of(it: &X509Certificate<'_>) -> Result<Self, CertificateError> {
@@ -67,7 +80,22 @@ impl Certificate {
             common_name: part.last().and_then(|name| text_of(name.attr_value())),
             public_key: it.public_key().raw.to_vec(),
             is_version_1: it.version().0 == 0,
+            is_self_issued: it.subject().as_raw() == it.issuer().as_raw(),
+            is_intermediate: false,
+            intermediate: None,
         })
+    }
+
+    /// This certificate, and the intermediate authority that its key store has for it.
+    #[doc(hidden)]
+    pub fn chain(&self) -> impl Iterator<Item = &Certificate> {
+        std::iter::once(self).chain(self.intermediate.as_deref())
+    }
+
+    /// The certificate of [`Certificate::chain`] that expires first.
+    #[doc(hidden)]
+    pub fn first_to_expire(&self) -> &Certificate {
+        self.chain().min_by_key(|it| it.not_after).unwrap_or(self)
     }
 
     /// The end of the validity period as a readable date.
@@ -75,10 +103,11 @@ impl Certificate {
         date(self.not_after)
     }
 
-    /// Says why peers refuse the certificate at `now`, in seconds since 1970, if it has expired or is not valid yet.
+    /// Says why peers refuse the certificate at `now`, in seconds since 1970, if it or its intermediate authority has
+    /// expired or is not valid yet.
     #[doc(hidden)]
     pub fn date_problem(&self, now: i64) -> Option<String> {
-        self.check_validity(now).err().map(|error| error.to_string())
+        self.chain().find_map(|it| it.check_validity(now).err()).map(|error| error.to_string())
     }
 
     /// Checks that the certificate is valid at `now`, in seconds since 1970.

@@ -60,7 +60,7 @@ pub struct ServerTls {
 impl ServerTls {
     /// Builds the configuration. It reads the key store and the trust store, which blocks.
     pub fn load(settings: &TlsSettings) -> Result<Self, TlsConfigError> {
-        Self::load_tolerating(settings, &|_| false)
+        Self::load_tolerating(settings, &is_intermediate)
     }
 
     /// Like [`ServerTls::load`], but its own certificate may be outside its validity period if `is_tolerated` says so.
@@ -224,7 +224,7 @@ impl ClientTls {
     /// Builds the configuration. It reads the stores, which blocks. Without a trust store, the system's
     /// authorities are trusted.
     pub fn load(settings: &TlsSettings) -> Result<Self, TlsConfigError> {
-        Self::load_tolerating(settings, &|_| false)
+        Self::load_tolerating(settings, &is_intermediate)
     }
 
     /// Like [`ClientTls::load`], but its own certificate may be outside its validity period if `is_tolerated` says so.
@@ -313,6 +313,11 @@ impl fmt::Debug for ClientTls {
     }
 }
 
+/// An intermediate authority outside its validity period does no harm if the peer trusts it directly.
+fn is_intermediate(certificate: &Certificate) -> bool {
+    certificate.is_intermediate
+}
+
 fn now_seconds() -> i64 {
     UnixTime::now().as_secs() as i64
 }
@@ -383,7 +388,7 @@ fn select<T: Copy>(
     })
 }
 
-/// Checks that the certificate belongs to the key, and that it is valid now or tolerated.
+/// Checks that the certificate belongs to the key, and that it and its intermediate authority are valid now or tolerated.
 fn certified_key(
     settings: &TlsSettings,
     Identity { key, chain, property }: Identity,
@@ -391,9 +396,10 @@ fn certified_key(
     is_tolerated: &dyn Fn(&Certificate) -> bool,
 ) -> Result<(CertifiedKey, Certificate), TlsConfigError> {
     let error = |reason: String| settings.error(property, reason);
-    let certificate = Certificate::parse(&chain[0]).map_err(|reason| settings.error(property, reason))?;
-    if !is_tolerated(&certificate) {
-        certificate.check_validity(now_seconds()).map_err(|reason| settings.error(property, reason))?;
+    let certificate = Certificate::parse_own(&chain[0], chain.get(1).map(|it| &it[..]))
+        .map_err(|reason| settings.error(property, reason))?;
+    for it in certificate.chain().filter(|it| !is_tolerated(it)) {
+        it.check_validity(now_seconds()).map_err(|reason| settings.error(property, reason))?;
     }
     let key = keys::load(&key, provider).ok_or_else(|| {
         error(

@@ -13,7 +13,7 @@ use weir_net::sasl::client::{Login, Settings};
 use weir_net::tls::{ClientTls, TlsMemory, TlsSettings};
 
 use crate::net::reloading::Reloading;
-use crate::net::tls_source::{Source, Status, Tolerance};
+use crate::net::tls_source::{Source, Status, Tolerance, is_in_use};
 use crate::plan::TlsBudgets;
 
 const JAAS: &str = "sasl.jaas.config";
@@ -100,7 +100,9 @@ impl Security {
                 config,
                 is_forced,
                 |config| self.tls_source(config),
-                |_, source, (old, _)| self.load_tls(source, &|new| old.certificate() == Some(new)),
+                |_, source, (old, _)| {
+                    self.load_tls(source, &|new| old.certificate().is_some_and(|it| is_in_use(it, new)))
+                },
             );
         }
         if let Some(login) = &self.login {
