@@ -1,34 +1,46 @@
 """The CPU time of Kafka's own consumer and producer under the agent's option memory, while the heap has free memory."""
 
-import functools
+import contextlib
+import itertools
 import subprocess
+from collections.abc import Iterator
 
 import paired
-from consuming.site import TIMEOUT_SECONDS, Site, create_topic, matching
+from consuming.site import Site, create_topic, matching
 from paired import Figures, Gate, Verdict
-from weirtest import agent, batches, brokers
+from weirtest import agent, batches, brokers, measure
 from weirtest.kit import equal
 from weirtest.wire import Wire
 
 CPU = Gate(1 / 1.05)
 BATCHES, BATCH_RECORDS, VALUE_BYTES = 2000, 100, 100
-# The rounds, and the topic that each load writes to.
-LOADS = {"consume": (200, []), "copy": (30, ["copy"])}
+RECORDS = BATCHES * BATCH_RECORDS
+# The rounds of a turn, and the topic that each load writes to.
+LOADS = {"consume": (15, []), "copy": (3, ["copy"])}
+
+
+@contextlib.contextmanager
+def copier(site: Site, load: str, *flags: str) -> Iterator[paired.Turn]:
+    rounds, target = LOADS[load]
+    command = [*brokers.DIE_WITH_PARENT, "java", "-Xmx1g", "-XX:-UseDynamicNumberOfCompilerThreads", *flags, "-cp", site.class_path("Copier"),
+               "Copier", site.broker.bootstrap, "source", str(RECORDS), *target]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+        def turn() -> Figures:
+            with measure.CpuTime(process.pid) as cpu:
+                print("\n" * rounds, end="", file=process.stdin, flush=True)
+                counts = list(itertools.islice(filter(lambda line: line.strip().isdigit(), process.stdout or ()), rounds))
+            equal([int(it) for it in counts], [RECORDS] * rounds, "the records of each round")
+            return {"rate": rounds * RECORDS / cpu.working, paired.COMPILING: cpu.compiling}
+        yield turn
 
 
 def compare_load(site: Site, load: str) -> list[Verdict]:
-    rounds, target = LOADS[load]
-
-    def turn(flags: list[str]) -> Figures:
-        command = [*brokers.DIE_WITH_PARENT, "java", "-Xmx1g", *flags, "-cp", site.class_path("Copier"), "Copier", site.broker.bootstrap, "source",
-                   str(BATCHES * BATCH_RECORDS), str(rounds), *target]
-        return {"rate": float(subprocess.run(command, capture_output=True, text=True, check=True, timeout=TIMEOUT_SECONDS).stdout.split()[-1])}
-
     def rates(results: paired.Results) -> list[paired.Comparison]:
         return [results.compare(f"{load}: records per CPU-second, memory=auto / stock", "rate", "memory=auto", "stock", CPU)]
 
-    contenders = {"stock": functools.partial(turn, []), "memory=auto": functools.partial(turn, [agent.flag("memory=auto")])}
-    return list(paired.report(paired.take(contenders, site.limits, rates).comparisons))
+    with copier(site, load) as stock, copier(site, load, agent.flag("memory=auto")) as limited:
+        results = paired.take({"stock": stock, "memory=auto": limited}, site.limits, rates, warm_share=paired.WARM_SHARE)
+    return list(paired.report(results.comparisons))
 
 
 def compare(site: Site) -> list[Verdict]:
