@@ -1,14 +1,13 @@
 """The CPU time of Kafka's own consumer and producer under the agent's option memory, while the heap has free memory."""
 
 import contextlib
-import itertools
-import subprocess
 from collections.abc import Iterator
 
+import client
 import paired
 from consuming.site import Site, create_topic, matching
 from paired import Figures, Gate, Verdict
-from weirtest import agent, batches, brokers, measure
+from weirtest import agent, batches, measure
 from weirtest.kit import equal
 from weirtest.wire import Wire
 
@@ -22,14 +21,14 @@ LOADS = {"consume": (15, []), "copy": (3, ["copy"])}
 @contextlib.contextmanager
 def copier(site: Site, load: str, *flags: str) -> Iterator[paired.Turn]:
     rounds, target = LOADS[load]
-    command = [*brokers.DIE_WITH_PARENT, "java", "-Xmx1g", "-XX:-UseDynamicNumberOfCompilerThreads", *flags, "-cp", site.class_path("Copier"),
+    command = ["java", "-Xmx1g", "-XX:-UseDynamicNumberOfCompilerThreads", *flags, "-cp", site.class_path("Copier"),
                "Copier", site.broker.bootstrap, "source", str(RECORDS), *target]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+    with contextlib.closing(client.Process("Copier", command)) as process:
         def turn() -> Figures:
             with measure.CpuTime(process.pid) as cpu:
-                print("\n" * rounds, end="", file=process.stdin, flush=True)
-                counts = list(itertools.islice(filter(lambda line: line.strip().isdigit(), process.stdout or ()), rounds))
-            equal([int(it) for it in counts], [RECORDS] * rounds, "the records of each round")
+                for _ in range(rounds):
+                    process.send("")
+                    equal(process.read_line(), str(RECORDS), "the records of a round")
             return {"rate": rounds * RECORDS / cpu.working, paired.COMPILING: cpu.compiling}
         yield turn
 
@@ -45,7 +44,7 @@ def compare_load(site: Site, load: str) -> list[Verdict]:
 
 def compare(site: Site) -> list[Verdict]:
     create_topic(site.broker.bootstrap, "source", 1)
-    client, batch = Wire(site.broker.bootstrap), batches.build([bytes(VALUE_BYTES)] * BATCH_RECORDS)
-    equal(client.create_topic("copy", 1, {"retention.bytes": "0", "segment.bytes": str(64 << 20)}), 0, "the error of CreateTopics")
-    equal({client.produce("source", 0, batch)[0] for _ in range(BATCHES)}, {0}, "the errors of Produce")
+    wire, batch = Wire(site.broker.bootstrap), batches.build([bytes(VALUE_BYTES)] * BATCH_RECORDS)
+    equal(wire.create_topic("copy", 1, {"retention.bytes": "0", "segment.bytes": str(64 << 20)}), 0, "the error of CreateTopics")
+    equal({wire.produce("source", 0, batch)[0] for _ in range(BATCHES)}, {0}, "the errors of Produce")
     return [verdict for load in matching(list(LOADS), site.options.only) for verdict in compare_load(site, load)]
