@@ -86,6 +86,7 @@ def test_recovery_and_shutdown_extend_the_timeout_only_while_they_advance(test):
     equal(manager.wait_for("serving"), {"READY": "1", "STATUS": f"serving on {server.bootstrap}"}, "the notification")
     # This line is at the level that the reload has set.
     server.said_soon("flushed the recovered logs")
+    server.said_soon("the reload is complete")
     equal(server.wire().produce("t", 0, wire.batch([b"b"])), (0, 1), "Produce once it is ready")
 
     hold.touch()

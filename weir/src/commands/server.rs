@@ -85,8 +85,12 @@ fn serve(arguments: &Arguments, logger: Logger, hang_up: HangUp, notifier: &Noti
     }
     log_notes(environment.iter().chain(&loaded.notes));
     weir_broker::log_panics();
-    let settings =
-        Arc::new(Settings { properties: arguments.properties.clone(), at_startup: written, logger });
+    let settings = Arc::new(Settings {
+        properties: arguments.properties.clone(),
+        at_startup: written,
+        logger,
+        reload_requested: Notify::new(),
+    });
     let (mut config, mut can_grow, mut runtime) = plan(&loaded.config, arguments.container_limit, 0)?;
     let mut signals = runtime
         .block_on(async { Signals::install(hang_up) })
@@ -247,8 +251,11 @@ async fn watch_startup(
             request = signals.next() => request,
         };
         match request {
-            // The certificates need no reload, because the broker checks their files when it starts its tasks.
-            Request::Reload => settings.reload().await,
+            // The log levels apply at once. The whole reload follows, because the broker may have read its certificates already.
+            Request::Reload => {
+                settings.reload_requested.notify_one();
+                settings.reload().await;
+            }
             Request::Stop(name) if early.is_some() => {
                 tracing::warn!(signal = name, "exiting before startup has completed");
                 std::process::exit(1);
@@ -276,10 +283,9 @@ async fn serve_until_signal(
     let status = format!("serving on {}", addresses.join(", "));
     notifier.ready(&status);
     // Reloading is a future of its own, so that a file that hangs does not keep the broker from shutting down.
-    let requested = Notify::new();
     let mut reloading = pin!(async {
         loop {
-            requested.notified().await;
+            settings.reload_requested.notified().await;
             notifier.reloading();
             settings.reload().await;
             server.reload_certificates().await;
@@ -292,7 +298,7 @@ async fn serve_until_signal(
             () = &mut reloading => {}
             request = signals.next() => match request {
                 Request::Stop(name) => return name,
-                Request::Reload => requested.notify_one(),
+                Request::Reload => settings.reload_requested.notify_one(),
             }
         }
     }
@@ -304,6 +310,8 @@ struct Settings {
     /// The properties as they were written at startup, with their references to config providers.
     at_startup: PropertySet,
     logger: Logger,
+    /// Holds a SIGHUP until the server can reload.
+    reload_requested: Notify,
 }
 
 impl Settings {
