@@ -34,8 +34,8 @@ pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Disco
     if let Some((listener, is_stale)) = of_controller("tls_reload_failed") {
         *failures.entry(listener).or_default() |= is_stale != 0;
     }
-    let help =
-        "When the certificate of the listener, or of the connections to it, expires, in seconds since 1970";
+    let help = "When the certificate of the listener or of the connections to it, or its intermediate authority, \
+                expires, in seconds since 1970";
     page.family("weir_tls_certificate_expiry_timestamp_seconds", help, Kind::Gauge).await?;
     for (listener, seconds) in expiries {
         page.value(&[("listener", listener)], seconds).await?;

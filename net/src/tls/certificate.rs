@@ -6,6 +6,9 @@ use x509_parser::der_parser::asn1_rs::{Any, Tag, ToDer};
 use x509_parser::oid_registry::OID_X509_COMMON_NAME as COMMON_NAME;
 use x509_parser::prelude::{ASN1Time, AttributeTypeAndValue, X509Certificate, X509Error, X509Name};
 
+use super::der::Outline;
+use super::names;
+
 /// The attribute types that RFC 2253 has keywords for.
 const KEYWORDS: [(&str, &str); 9] = [
     ("2.5.4.3", "CN"),
@@ -46,7 +49,6 @@ pub struct Certificate {
     pub(super) common_name: Option<String>,
     pub(super) public_key: Vec<u8>,
     pub(super) is_version_1: bool,
-    is_self_issued: bool,
     /// Whether this is the `intermediate` of another certificate.
     pub(super) is_intermediate: bool,
     /// The issuer that a key store's chain has for its first certificate, unless it is a root. Certificates further up do not
@@ -62,7 +64,8 @@ impl Certificate {
 
     /// Parses the first certificate of a key store's chain, which `next` follows.
     pub(super) fn parse_own(der: &[u8], next: Option<&[u8]>) -> Result<Self, CertificateError> {
-        let issuer = next.and_then(|der| Self::parse(der).ok()).filter(|it| !it.is_self_issued);
+        let issuer = next.and_then(Outline::parse).filter(|it| !names::is_same(it.subject, it.issuer));
+        let issuer = issuer.and_then(|it| Self::parse(it.der).ok());
         let intermediate = issuer.map(|it| Box::new(Certificate { is_intermediate: true, ..it }));
         Ok(Certificate { intermediate, ..Self::parse(der)? })
     }
@@ -80,7 +83,6 @@ impl Certificate {
             common_name: part.last().and_then(|name| text_of(name.attr_value())),
             public_key: it.public_key().raw.to_vec(),
             is_version_1: it.version().0 == 0,
-            is_self_issued: it.subject().as_raw() == it.issuer().as_raw(),
             is_intermediate: false,
             intermediate: None,
         })
