@@ -212,7 +212,7 @@ def test_the_checks_follow_attach_and_removal(test, collector):
 
 
 @pytest.mark.parametrize("version", [KAFKA_3, pytest.param(KAFKA_4, marks=pytest.mark.full)])
-@pytest.mark.parametrize("scenario", ["burst", "repetition", "turns", "garbage", "uploads", "fragments"])
+@pytest.mark.parametrize("scenario", ["burst", "repetition", "turns", "garbage", "uploads", "fragments", "places", "retry"])
 def test_a_busy_heap(test, scenario, version):
     test.driver("java", "-Xms128m", "-Xmx128m", "-XX:+UseG1GC", "-XX:+ExplicitGCInvokesConcurrent", "-XX:+ExitOnOutOfMemoryError",
                 "-XX:TieredStopAtLevel=1", "-ea", "-cp", f"{agent.jar().parent}/tests:{agent.jar()}:{brokers.INTEROP}/kafka-{version}/libs/*",

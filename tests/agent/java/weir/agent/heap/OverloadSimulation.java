@@ -31,6 +31,7 @@ public final class OverloadSimulation {
         places();
         resumedUpload();
         fullHeap();
+        busyReserve();
         System.out.println("proved: a retry keeps its place, and a full heap delays uploads but not replication");
     }
 
@@ -136,6 +137,18 @@ public final class OverloadSimulation {
         assert !upload.isGranted() && it.request("follower", Use.REPLICATION).isGranted();
         it.run(TimeUnit.NANOSECONDS.toMillis(Pool.HEADROOM_NS) + 1000);
         assert upload.isGranted();
+    }
+
+    /** The small requests never stop, so the large one must not wait for an empty pool. */
+    private static void busyReserve() {
+        OverloadSimulation it = new OverloadSimulation(4 * BYTES);
+        it.request("first", Use.SMALL_PRODUCE);
+        Pool.Lease second = it.request("second", Use.SMALL_PRODUCE);
+        it.pool.setHeadroom(BYTES);
+        Pool.Lease large = it.request("large", Use.LARGE_REQUEST);
+        assert !large.isGranted();
+        second.release();
+        assert large.isGranted();
     }
 
     private void run(long durationMs) {

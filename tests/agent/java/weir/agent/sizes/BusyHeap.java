@@ -40,6 +40,12 @@ public final class BusyHeap implements Pool.Holder {
             case "fragments":
                 it.fragments();
                 break;
+            case "places":
+                it.places();
+                break;
+            case "retry":
+                it.retry();
+                break;
             default:
                 throw new IllegalArgumentException(arguments[0]);
         }
@@ -114,7 +120,7 @@ public final class BusyHeap implements Pool.Holder {
         for (int i = 0; i < live.size(); i++) {
             live.set(i, i % 8 == 0 ? live.get(i) : null);
         }
-        assert budget.canHold(60 * MIB) && !budget.canHold(115 * MIB);
+        assert budget.headroom.canHold(60 * MIB) && !budget.headroom.canHold(115 * MIB);
         System.out.println("proved: old garbage is no reason to refuse a request");
     }
 
@@ -145,6 +151,42 @@ public final class BusyHeap implements Pool.Holder {
         live.set(0, new byte[2 * MIB]);
         expect(decode(70), "accepted");
         System.out.println("proved: an array that fits in the free heap but in none of its gaps is refused");
+    }
+
+    private void places() throws ReflectiveOperationException {
+        System.gc();
+        live.add(new byte[55 * MIB]);
+        live.set(0, new byte[2 * MIB]);
+        budget.clients.charge(this, Pool.Use.LARGE_REQUEST, 2 * MIB);
+        assert budget.headroom.canHold(80 * MIB) && !upload(80);
+        live.clear();
+        assert upload(80);
+        live.clear();
+        // A lease whose buffer is not allocated yet makes the heap seem larger.
+        keep(60);
+        budget.headroom.forgetCollection();
+        Pool.Lease granted = budget.clients.charge(this, Pool.Use.LARGE_REQUEST, 30 * MIB);
+        assert budget.headroom.canHold(70 * MIB);
+        granted.release();
+        assert !upload(70);
+        System.out.println("proved: an upload is not allocated while the heap has no gap or no room for it");
+    }
+
+    private void retry() {
+        keep(60);
+        assert !budget.headroom.canHold(70 * MIB);
+        budget.clients.charge(this, Pool.Use.SMALL_PRODUCE, 30 * MIB);
+        keep(30);
+        assert !budget.headroom.canHold(70 * MIB);
+        System.out.println("proved: a refused request is refused again when the pool has filled meanwhile");
+    }
+
+    /** Returns whether the buffer was allocated. */
+    private boolean upload(int mib) throws ReflectiveOperationException {
+        Pool.Lease lease = budget.clients.charge(this, Pool.Use.LARGE_REQUEST, mib * MIB);
+        boolean isPlaced = budget.headroom.tryPlace(mib * MIB, () -> live.add(new byte[mib * MIB]));
+        lease.release();
+        return isPlaced;
     }
 
     /** Fills the heap with live objects. */

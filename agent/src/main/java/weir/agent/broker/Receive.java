@@ -18,7 +18,7 @@ import weir.agent.requests.Senders;
 /** A request, or a replica fetcher's response, from the arrival of its size until it has been handled. */
 final class Receive extends Transfer implements Pool.Holder {
     private static final int STALL_TICKS = 5;
-    /** Each failed allocation costs a full garbage collection. */
+    /** Each attempt that finds no place in the heap costs a garbage collection. */
     private static final int MAX_FAILURES = 3;
     /** An upload that needs longer for one step is about as slow as one that stalls. */
     private static final long IDLE_NS = TimeUnit.MILLISECONDS.toNanos(250);
@@ -78,8 +78,7 @@ final class Receive extends Transfer implements Pool.Holder {
             throw new EOFException();
         }
         if (lease == null && poller.isCharged(bytes)) {
-            // Until all threads have adopted their receives, those would count as Kafka's own state.
-            isUnfit = !poller.isFetcher && traffic.ticks > 1 && !traffic.budget.canHold(bytes);
+            isUnfit = isMeasured() && !traffic.budget.headroom.canHold(bytes);
             lease = isUnfit ? null : pool.request(this, use(), bytes);
         }
         if (isUnfit || isSuspended || mustWait()) {
@@ -87,15 +86,19 @@ final class Receive extends Transfer implements Pool.Holder {
         }
         while (!isUnfit && !isSuspended && !mustWait()) {
             try {
-                return allocate();
+                if (tryPlace()) {
+                    return buffer;
+                }
+                readAhead(transport);
             } catch (OutOfMemoryError e) {
                 readAhead(transport);
                 if (lease == null || !traffic.budget.isOn()) {
                     throw e;
                 }
                 // The error would abort each poll before it could finish or close the transfers that fill the heap.
-                awaitHeap();
+                traffic.budget.failedAllocations.incrementAndGet();
             }
+            awaitHeap();
         }
         // The refusal of a request waits for its header, unless it holds a lease.
         if (isUnfit && (sender != null || lease != null)) {
@@ -106,19 +109,31 @@ final class Receive extends Transfer implements Pool.Holder {
         return null;
     }
 
-    private ByteBuffer allocate() throws ReflectiveOperationException {
+    /** A fetcher always tries. Until all threads have adopted their receives, those would count as Kafka's own state. */
+    private boolean isMeasured() {
+        return !poller.isFetcher && traffic.ticks > 1 && traffic.budget.isOn();
+    }
+
+    /** Returns false if the heap has no place for the buffer now. */
+    private boolean tryPlace() throws ReflectiveOperationException {
+        if (lease != null && isMeasured()) {
+            return traffic.budget.headroom.tryPlace(bytes, this::allocate);
+        }
+        allocate();
+        return true;
+    }
+
+    private void allocate() throws ReflectiveOperationException {
         isReadingAhead = false;
         buffer = MemoryPools.tryAllocate(networkReceive, bytes);
         activeNs = System.nanoTime();
         if (buffer != null && kept != null) {
             kept.release();
         }
-        return buffer;
     }
 
     /** Waits until this pool holds a quarter less. That cannot help if this is its only lease. */
     private void awaitHeap() throws ReflectiveOperationException {
-        traffic.budget.failedAllocations.incrementAndGet();
         long heldBytes = pool.heldBytes();
         isUnfit = heldBytes == bytes || ++failures == MAX_FAILURES;
         if (!isUnfit) {

@@ -40,11 +40,6 @@ public final class Budget {
         return limitBytes != 0;
     }
 
-    /** False if the heap cannot hold this request even beside empty pools. It may run a garbage collection. */
-    public boolean canHold(int bytes) {
-        return !isOn() || headroom.canHold(bytes);
-    }
-
     /** Call it once a second. {@code log} gets each kind of warning, or null for one that has nothing new. */
     public void tick(Consumer<String> log) {
         clients.tick();

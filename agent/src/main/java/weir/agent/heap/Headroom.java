@@ -35,8 +35,8 @@ public final class Headroom {
         this.heldBytes = heldBytes;
     }
 
-    /** False if the request would not fit even beside empty pools. */
-    boolean canHold(int bytes) {
+    /** False if the request would not fit even beside empty pools. It may run a garbage collection. */
+    public boolean canHold(int bytes) {
         return bytes <= marginBytes || bytes <= maxBytes - marginBytes - Collector.usedBytes() || measureUpload(bytes);
     }
 
@@ -60,6 +60,36 @@ public final class Headroom {
         uploadBytesAtNs = System.nanoTime();
         clients.setHeadroom(roomBytes);
         return true;
+    }
+
+    /**
+     * Runs an upload's allocation, unless the heap has no place for its array now. Returns whether it has run.
+     * {@link #canHold} cannot tell that: it takes leases for allocated, and does not know where the other arrays will lie.
+     */
+    public boolean tryPlace(int bytes, Allocation allocation) throws ReflectiveOperationException {
+        if (bytes <= marginBytes) {
+            allocation.run();
+            return true;
+        }
+        // Two uploads must not count on the same gap.
+        synchronized (this) {
+            boolean hasPlace = hasPlace(bytes);
+            if (hasPlace) {
+                allocation.run();
+            }
+            return hasPlace;
+        }
+    }
+
+    private boolean hasPlace(int bytes) {
+        long capacityBytes = maxBytes - marginBytes;
+        long expectedBytes = isRecent(uploadBytesAtNs) ? uploadBytes - (busyBytes() - bytes) : 0;
+        // However the arrays of the leases lie, one of the gaps between them is at least as large as their mean.
+        if (bytes <= Math.max(expectedBytes, capacityBytes - Collector.usedBytes()) / (clients.heldCount() + 1)) {
+            return true;
+        }
+        boolean fits = collectDownTo(capacityBytes - bytes, 0) <= capacityBytes - bytes && gapShortageBytes(bytes) <= 0;
+        return fits || collectedAtNs == null;
     }
 
     /**
@@ -137,7 +167,7 @@ public final class Headroom {
         }
         long leastBytes = Math.max(0, liveBytes - MAX_FOOTPRINT_FACTOR * Math.max(0, liveBusyBytes - busyBytes()));
         if (isRecent(collectedAtNs) && leastBytes > limitBytes) {
-            return Math.min(usedBytes, leastBytes);
+            return Math.min(usedBytes, leastBytes + Math.max(0, busyBytes() - liveBusyBytes));
         }
         Collector.collect();
         usedBytes = Collector.usedBytes();
@@ -186,6 +216,11 @@ public final class Headroom {
             layout = known;
         }
         return known;
+    }
+
+    /** Allocates an upload's buffer through Kafka's own pool. */
+    public interface Allocation {
+        void run() throws ReflectiveOperationException;
     }
 
     /** The share of the heap that one thread has for decoding, from its first measurement until its release. */

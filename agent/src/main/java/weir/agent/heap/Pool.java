@@ -31,6 +31,7 @@ public final class Pool {
     static final long MIN_WAIT_NS = TimeUnit.MILLISECONDS.toNanos(250);
     /** What is known about the free heap holds for this long. */
     static final long HEADROOM_NS = TimeUnit.SECONDS.toNanos(10);
+    private static final Use[] USES = Use.values();
     private static final Comparator<Lease> ORDER =
         Comparator.<Lease>comparingLong(lease -> lease.rank).thenComparingLong(lease -> lease.ticket);
     private final String name;
@@ -39,10 +40,10 @@ public final class Pool {
     private final Places places = new Places();
     private final Set<Lease> held = new LinkedHashSet<>();
     private final List<Lease> waiting = new ArrayList<>();
-    private final long[] bytesByUse = new long[Use.values().length];
+    private final long[] bytesByUse = new long[USES.length];
     /** For each use, the longest time for which a lease has recently been held, and when that ended. */
-    private final long[] longestHoldNs = new long[Use.values().length];
-    private final long[] longestHoldAtNs = new long[Use.values().length];
+    private final long[] longestHoldNs = new long[USES.length];
+    private final long[] longestHoldAtNs = new long[USES.length];
     private long limitBytes = Long.MAX_VALUE;
     private long headroomBytes = Long.MAX_VALUE;
     private long headroomSinceNs;
@@ -184,6 +185,10 @@ public final class Pool {
         return heldBytes;
     }
 
+    synchronized int heldCount() {
+        return held.size();
+    }
+
     public synchronized int waitingCount() {
         return waiting.size();
     }
@@ -277,9 +282,22 @@ public final class Pool {
         return bytesByUse[use.ordinal()] + bytes <= limitBytes * use.share;
     }
 
-    /** In a heap that is nearly full, an upload waits for all uses, and any other lease only for its own. */
+    /**
+     * In a heap that is nearly full, a lease waits for its own use. An upload also waits until the other uses are within their shares.
+     * It cannot wait for more, because they keep getting those.
+     */
     private boolean fitsHeap(Lease lease) {
-        return lease.bytes <= roomBytes() - heldBytes || (lease.use.isUpload ? heldBytes : bytesByUse[lease.use.ordinal()]) == 0;
+        return lease.bytes <= roomBytes() - heldBytes
+            || bytesByUse[lease.use.ordinal()] == 0 && (!lease.use.isUpload || holdsOnlyShares());
+    }
+
+    private boolean holdsOnlyShares() {
+        for (Use use : USES) {
+            if (!fitsShare(use, 0)) {
+                return false;
+            }
+        }
+        return true;
     }
 
     private void grant(Lease lease, long nowNs) {
