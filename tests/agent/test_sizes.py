@@ -63,12 +63,12 @@ class Kafka:
         check(len(new) == 1 and f"api={api} {SENDER}{partition and f' partition={partition}-0'}: " in new[0], f"{new}\n{self.broker.tail()}")
 
     def compact(self, topic):
-        """Returns when the cleaner has passed all records that the topic had."""
+        """Returns when the cleaner has passed all records that the topic had, and has nothing left to do in it."""
         end = self.client.offset_for(topic, 0, -1)[1]
+        # Only a later record closes the active segment. A second one would start another pass, which takes heap from the next check.
+        equal(self.produce(topic, frames.batch([b""], batches.now_ms() + 100, key=b"later")), 0, "a small record")
 
         def is_clean():
-            # Only a later record closes the active segment.
-            equal(self.produce(topic, frames.batch([b""], batches.now_ms(), key=b"later")), 0, "a small record")
             checkpoint = self.broker.data / "cleaner-offset-checkpoint"
             return any(line.startswith(f"{topic} 0 ") and int(line.split()[2]) >= end for line in checkpoint.read_text().splitlines())
         wait_until(is_clean, lambda: f"{topic} is compacted:\n{self.broker.tail()}", pause=0.5)
