@@ -50,6 +50,7 @@ STEPS = {
 CARRIED_OVER = {
     "overload-steps": "backlog readers at one, two and four times the sustainable rate",
     "ordinary-days": "ordinary days",
+    "overloaded-days": "the agent on overloaded days",
     "cold-jvm": "a JVM that is not warm",
     "framework-memory": "Spring Boot, Connect and Flink",
     "buffer-cache": "the flag on Kafka 4.4.0",
