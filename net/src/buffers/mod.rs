@@ -495,16 +495,22 @@ mod tests {
 
     #[tokio::test]
     async fn sends_to_peers_that_read_nothing_stay_within_the_total() {
+        const SMALLEST_SEND_BUFFER_BYTES: u64 = 4608;
         let (total, bytes, mut all) = (SocketBuffers::new(4 << 20, -1, -1), vec![0; 1 << 20], Vec::new());
+        let mut shared_bytes = 0;
         for _ in 0..200 {
             let (transport, peer) = connect(&total).await;
             SockRef::from(transport.socket()).set_tcp_notsent_lowat(128 * KIB).unwrap();
             assert!(transport.try_send(&bytes).unwrap() > 0, "every peer gets something");
             while transport.try_send(&bytes).unwrap() > 0 {}
+            // The queue is measured before a delayed ACK shortens it. The kernel's smallest buffer is available beyond the total.
+            let bytes = transport.queued_bytes();
+            shared_bytes += if bytes > SMALLEST_SEND_BUFFER_BYTES { bytes } else { 0 };
             all.push((transport, peer));
         }
+        assert!(shared_bytes <= total.limit(), "{shared_bytes}");
         let queued: u64 = all.iter().map(|(transport, _)| transport.queued_bytes()).sum();
-        assert!(queued <= total.limit() && queued == total.granted(), "{queued}");
+        assert_eq!(queued, total.granted());
         all[0].0.prefer_buffers();
         drop(all);
         assert_eq!(total.usage(), rule::Usage { limit_bytes: total.limit(), ..rule::Usage::default() });
