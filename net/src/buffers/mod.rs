@@ -504,8 +504,8 @@ mod tests {
             assert!(transport.try_send(&bytes).unwrap() > 0, "every peer gets something");
             while transport.try_send(&bytes).unwrap() > 0 {}
             // The queue is measured before a delayed ACK shortens it. The kernel's smallest buffer is available beyond the total.
-            let bytes = transport.queued_bytes();
-            shared_bytes += if bytes > SMALLEST_SEND_BUFFER_BYTES { bytes } else { 0 };
+            let queued = transport.queued_bytes();
+            shared_bytes += if queued > SMALLEST_SEND_BUFFER_BYTES { queued } else { 0 };
             all.push((transport, peer));
         }
         assert!(shared_bytes <= total.limit(), "{shared_bytes}");
