@@ -36,7 +36,6 @@ def compare_seed(site: Site, seed: int, jars: dict[str, Path]) -> list[Verdict]:
             results = paired.take({kind: functools.partial(turn, kind) for kind in runs}, site.limits, speeds)
     for kind in jars:
         traffic = [limited.received_bytes / stock.received_bytes for limited, stock in zip(runs[kind], runs["stock"], strict=True)]
-        figures.record(f"bytes received, {kind} / stock, lowest", min(traffic))
         figures.record(f"bytes received, {kind} / stock, highest", max(traffic))
     faults = {f"MISSED by the {kind} limit: {fault}" for kind in jars for limited, stock in zip(runs[kind], runs["stock"], strict=True)
               for fault in application_runs.faults(application, kind, limited, stock)}
