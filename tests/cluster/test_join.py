@@ -256,6 +256,24 @@ def test_a_broker_lists_itself_while_all_brokers_are_fenced(test):
 
 
 @pytest.mark.full
+@pytest.mark.seconds(40)
+def test_a_broker_that_stops_at_once_does_not_extend_its_session(test):
+    """The stop races with the thread that sends the heartbeats, so many brokers try it."""
+    properties = {"controlled.shutdown.enable": "false", "broker.heartbeat.interval.ms": 600_000}
+    with Cluster(test, [], proxies=True, controller_properties={"broker.session.timeout.ms": 1_200_000}) as cluster:
+        requests = []
+        cluster.network.on_data = lambda data: requests.extend(re.findall(rb"broker-\d+-heartbeat", data))
+        for _ in range(60):
+            node = cluster.add_broker(WEIR, properties)
+            cluster.start(node.id)
+            name = b"broker-%d-heartbeat" % node.id
+            count = requests.count(name)
+            node.stop()
+            check(0 < count == requests.count(name), f"{node} has sent {count} requests before its stop, and {requests.count(name)} in all")
+        test.prove("without a controlled shutdown, none of 60 brokers has sent a heartbeat while it stopped")
+
+
+@pytest.mark.full
 @pytest.mark.seconds(20)
 def test_join_fencing(test):
     with Cluster(test, [WEIR, WEIR], proxies=True, short_sessions=True) as cluster:

@@ -20,6 +20,8 @@ class Network:
         """`nodes`: {node id: Node}, which may be filled later."""
         self.nodes, self.blocked, self.changed = nodes, set(), threading.Condition()
         self.rates, self.silences = {}, []
+        # It is called with each piece that a node sends.
+        self.on_data = lambda data: None
 
     def proxy(self, node_id, port):
         """The port of a new proxy in front of a node's port."""
@@ -74,6 +76,7 @@ class Network:
         with contextlib.suppress(OSError):
             sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while data := source.recv(4096 if self.rates else 1 << 18):
+                self.on_data(data)
                 self._wait_until_open(link)
                 if rate := self.rates.get(link[0]) or self.rates.get(link[1]):
                     time.sleep(len(data) / rate)

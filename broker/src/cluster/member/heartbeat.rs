@@ -131,6 +131,10 @@ impl Registration {
         let mut unacknowledged: Option<Instant> = None;
         loop {
             let (sent, status) = (Instant::now(), member.status());
+            if status.phase == Phase::Stopped {
+                // A last heartbeat would extend the session, and delay the election of other leaders.
+                return Ok(());
+            }
             let published_offset = member.published_offset.load(Ordering::Acquire);
             request.current_metadata_offset = status.image.last_offset().min(published_offset);
             request.want_fence = status.phase == Phase::Starting;
