@@ -18,6 +18,7 @@ public final class GuardSimulation {
     }
 
     private final Random random;
+    private final boolean isConcurrent;
     private final long capacityBytes;
     private final long collectionMs;
     private final CollectionBudget budget = new CollectionBudget(0);
@@ -40,12 +41,17 @@ public final class GuardSimulation {
     }
 
     private GuardSimulation(Random random, int cachePercent, int maxCollectionMs) {
+        this(random, cachePercent, maxCollectionMs, false);
+    }
+
+    private GuardSimulation(Random random, int cachePercent, int maxCollectionMs, boolean isConcurrent) {
         this.random = random;
+        this.isConcurrent = isConcurrent;
         capacityBytes = 128 * MIB << random.nextInt(4);
         collectionMs = 10 + random.nextInt(maxCollectionMs - 10);
         cacheBytes = capacityBytes * cachePercent / 100;
         oldBytes = cacheBytes;
-        policy = new GuardPolicy(budget, capacityBytes, cacheBytes, false);
+        policy = new GuardPolicy(budget, capacityBytes, cacheBytes, isConcurrent);
     }
 
     public static void main(String[] arguments) {
@@ -65,6 +71,7 @@ public final class GuardSimulation {
                 batchIdle += new GuardSimulation(random, 5, 500).idleShare((kept, size) -> kept >= size ? 0 : kept) / ROUNDS;
                 new GuardSimulation(random, 5, 500).softCache();
                 new GuardSimulation(random, 5, 500).leakBesideLargeFetches();
+                new GuardSimulation(random, 5, 500, true).leakAfterAFalseSuspicion();
             } catch (AssertionError e) {
                 throw new AssertionError("seed " + seed, e);
             }
@@ -149,6 +156,12 @@ public final class GuardSimulation {
         assert cacheBytes + keptBytes < capacityBytes * 0.94 : "the records fill " + 100 * keptBytes / capacityBytes + " % of the heap";
     }
 
+    /** No further collection can be forced in time, so only the collector's own cycles show the leak. */
+    private void leakAfterAFalseSuspicion() {
+        budget.spend(1000, 0);
+        run(20_000, 1, (kept, now) -> kept);
+    }
+
     private void run(long durationMs, int growth, Application application) {
         for (long endMs = nowMs + durationMs; nowMs < endMs; nowMs += STEP_MS) {
             long bytes = Math.min(policy.grantBytes(() -> oldBytes + youngBytes, nowMs), MIB + random.nextInt((int) MIB));
@@ -158,8 +171,9 @@ public final class GuardSimulation {
                 policy.endCollection(collectionMs, nowMs);
                 assert budget.count() == 1 || budget.totalMs() <= nowMs / 50 : "collections take " + budget.totalMs() + " of " + nowMs;
             }
-            if (youngBytes + bytes * growth > Math.min(capacityBytes / 4, capacityBytes - oldBytes)) {
-                collect(oldBytes + youngBytes > capacityBytes * 0.85 ? Collection.FULL : Collection.PARTIAL);
+            // A concurrent collector starts early, because the application keeps allocating during its cycles.
+            if (youngBytes + bytes * growth > Math.min(capacityBytes / 4, (capacityBytes - oldBytes) / (isConcurrent ? 4 : 1))) {
+                collect(!isConcurrent && oldBytes + youngBytes > capacityBytes * 0.85 ? Collection.FULL : Collection.PARTIAL);
             }
             youngBytes += bytes * growth;
             keptBytes += bytes * growth;

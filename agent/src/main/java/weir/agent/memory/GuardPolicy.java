@@ -144,11 +144,12 @@ final class GuardPolicy {
         }
         earlyBytes = earlyBytes < 0 ? suspected.deliveredBytes : liveBytes < floorBytes ? 0 : earlyBytes;
         floorBytes = Math.min(floorBytes, liveBytes);
+        boolean isFull = kind != Collection.PARTIAL || isConcurrent && !isHolding && staysFull(liveBytes);
         suspected.restart(liveBytes);
         if (kind == Collection.FORCED && !isHolding) {
             checkSuspicion(liveBytes);
         }
-        if (kind != Collection.PARTIAL) {
+        if (isFull) {
             likely.restart(liveBytes);
             if (!isHolding && liveBytes >= ceilingBytes() - marginBytes()) {
                 isHolding = true;
@@ -218,6 +219,14 @@ final class GuardPolicy {
     /** {@link Limit#forFetches} has the same bound. */
     private boolean isExplainedByFetches(long liveBytes) {
         return liveBytes - floorBytes < headroomBytes() / 3;
+    }
+
+    /**
+     * A concurrent collector has no full collection that would start a hold before the heap runs out. Two cycles in a row that end at the
+     * ceiling stand for one. Just above a large cache, that can be only what the application has allocated during them.
+     */
+    private boolean staysFull(long liveBytes) {
+        return Math.min(suspected.measuredBytes, liveBytes) >= Math.max(ceilingBytes(), floorBytes + capacityBytes / 4);
     }
 
     private void countWait(long nowMs) {
