@@ -98,6 +98,8 @@ public final class Producing {
     static String smallRecords() throws Exception {
         long limit = bean("MemoryLimitBytes");
         Stalled stalled = new Stalled();
+        // Java 8 frees what its start has left only after the finalizers. They run while the last send waits.
+        System.gc();
         long records = stalled.fill(20) / 20;
         long fullBytes = liveBytes();
         stalled.resume();
@@ -110,10 +112,7 @@ public final class Producing {
         return "records of 20 bytes take " + bytes + " bytes of the heap with their futures";
     }
 
-    /** Java 8 frees what its start has left only after the finalizers. */
     private static long liveBytes() {
-        System.gc();
-        System.runFinalization();
         System.gc();
         return Runtime.getRuntime().totalMemory() - Runtime.getRuntime().freeMemory();
     }
