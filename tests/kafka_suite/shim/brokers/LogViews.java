@@ -58,7 +58,9 @@ public final class LogViews implements Extension {
         node.catchUp();
         Evidence.askedWeir();
         String name = java.util.regex.Pattern.quote(partition.toString()) + (future ? "\\.\\w+-future" : "");
-        return node.logDirs().stream().map(File::listFiles).filter(Objects::nonNull).flatMap(Arrays::stream)
+        // A replica can move from a directory that has not been listed yet to one that has, so there is a second pass.
+        return Collections.nCopies(2, node.logDirs()).stream().flatMap(Collection::stream)
+            .map(File::listFiles).filter(Objects::nonNull).flatMap(Arrays::stream)
             .filter(directory -> directory.getName().matches(name)).findFirst().map(directory -> new Replica(node, partition, directory));
     }
 }
