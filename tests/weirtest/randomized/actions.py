@@ -7,7 +7,7 @@ import time
 
 from weirtest import frames, log_dirs
 from weirtest.budgeted import each_partition
-from weirtest.cluster import TIMEOUT_MS, WEIR, errors_in
+from weirtest.cluster import KAFKA_4, TIMEOUT_MS, WEIR, errors_in
 from weirtest.history import Deletion, Partition
 from weirtest.kit import wait_until
 from weirtest.load import PARTITIONS
@@ -87,8 +87,9 @@ class Actions:
         return {key.topic: True for key in view} | {key.topic: False for key, it in view.items() if it["leader"] == -1 or up.isdisjoint(it["isr"])}
 
     def set_min_isr(self, topics: tuple[str, ...], count: int) -> bool:
-        """The controller forgets the topic's eligible leader replicas, so a partition without a leader would never get one."""
-        led = self._led_topics()
+        """The controller forgets the topic's eligible leader replicas, so a partition without a leader would never get one.
+        They stay in its index, so a broker could not register after the topic's deletion."""
+        led = self._led_topics() | ({RECREATED: False} if self.cluster.version == KAFKA_4 else {})
         return sum(self.cluster.configure(topic, "min.insync.replicas", count) for topic in topics if led.get(topic)) > 0
 
     def set_retention(self, topic: str, retention_ms: int) -> bool:
