@@ -18,7 +18,7 @@ pytestmark = pytest.mark.jvm
 STORAGE_ERROR, LOG_DIR_NOT_FOUND, UNKNOWN_TOPIC_OR_PARTITION = 56, 57, 3
 # Only a reported directory, not an expired session, may move a leader.
 LONG_SESSION = {"broker.session.timeout.ms": 3_600_000}
-DIRECTORY_ERRORS = ("log directory", "cannot (open|append|read|flush)", "cluster membership has failed", "unclean shutdown: the next startup")
+DIRECTORY_ERRORS = ("log directory", "cannot (open|append|read|flush|replicate)", "cluster membership has failed", "unclean shutdown: the next startup")
 
 
 def described(node, topic):
