@@ -215,6 +215,9 @@ class TransactionalProducer(Worker):
     def progress(self):
         return [len(self.committed)]
 
+    def __str__(self):
+        return super().__str__() + (self.witness.describe(self.client_id) if self.witness else "")
+
     def stop(self):
         super().stop()
         if self.producer is None:

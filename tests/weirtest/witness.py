@@ -42,6 +42,11 @@ class Witness:
         return (all(self.last_sent.get((client, api), 0) < time.monotonic() - seconds for api in apis)
                 and not any(it.client == client and it.api in apis for it in self.pending()))
 
+    def describe(self, client):
+        """The seconds since a client id last sent each API, and its pending requests."""
+        ages = {api: round(time.monotonic() - at, 1) for (name, api), at in list(self.last_sent.items()) if name == client}
+        return f"seconds since {client} sent each API: {ages}; pending: {[it for it in self.pending() if it.client == client]}"
+
     def wait_answered(self, age_s=0, timeout=WAIT):
         """Fails unless every request of at least this age gets its response. Only the end of a broker's process excuses it."""
         before = time.monotonic() - age_s
