@@ -47,7 +47,9 @@ def program(site: Site, language: str, kind: str) -> list[str]:
     is_weir, is_limited = kind not in STOCK_KINDS, kind == "limited"
     if language == "Java":
         agent = [f"-javaagent:{site.jar}"] * is_weir + [f"-Dweir.memory={LIMIT_BYTES}"] * is_limited
-        return ["java", *JVM_MEMORY_OPTIONS, "-Xmx3g", *agent, "-cp", site.class_path("Many"), "Many"]
+        # By default, 40 % of a grown heap is free. That is equal for all kinds, but the short form has only the gate.
+        tight = ["-XX:MinHeapFreeRatio=10"] * site.options.short
+        return ["java", *JVM_MEMORY_OPTIONS, *tight, "-Xmx3g", *agent, "-cp", site.class_path("Many"), "Many"]
     python = ["env", f"PYTHONPATH={site.package}", sys.executable, "-m", "weir"] if is_weir else [sys.executable]
     return [*python, *["--memory", str(LIMIT_BYTES)] * is_limited, str(client.PEERS / "many.py")]
 
