@@ -216,7 +216,7 @@ class TransactionalProducer(Worker):
         return [len(self.committed)]
 
     def __str__(self):
-        return super().__str__() + (self.witness.describe(self.client_id) if self.witness else "")
+        return super().__str__() + self.witness.describe(self.client_id)
 
     def stop(self):
         super().stop()
