@@ -1,11 +1,14 @@
-"""Anomalies of Apache Kafka that the randomized operator found, each reduced to its cause."""
+"""Anomalies of Apache Kafka and librdkafka that the randomized tests found, each reduced to its cause."""
+
+import threading
 
 import pytest
+from confluent_kafka import KafkaException, Producer
 
 from cluster.test_coordinators import ONE_PARTITION, TRANSACTIONS
 from weirtest.cluster import JVM, KAFKA_3, KAFKA_4, WEIR, Cluster
 from weirtest.kit import Test as Context
-from weirtest.kit import equal, wait_until
+from weirtest.kit import WAIT, equal, wait_until
 from weirtest.logins import weir
 from weirtest.session import Session
 from weirtest.weir import read_all
@@ -69,3 +72,24 @@ def test_a_deleted_topic_keeps_a_broker_from_registering(test: Context) -> None:
         wait_until(lambda: controller.log.read_text().count("existed in isrMembers") > 3, "failed registrations")
         cluster[1].kill()
         test.prove("each registration after an unclean shutdown makes the controller resign")
+
+
+def test_librdkafka_holds_an_abort_for_its_whole_timeout(test: Context) -> None:
+    """abort_transaction discards the queued records once. A record in flight that fails later returns to the queue, and is never sent."""
+    with Cluster(test, [JVM], properties=ONE_PARTITION, witness=True) as cluster:
+        cluster.create_topic([[1]], {"cleanup.policy": "compact"}, TRANSACTIONS)
+        topic = cluster.create_topic([[1]])
+        producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": "id", "socket.timeout.ms": 3000, "log_level": 0})
+        producer.init_transactions(WAIT)
+        producer.begin_transaction()
+        producer.produce(topic, b"first")
+        equal(producer.flush(WAIT), 0, "records left")
+        cluster[1].pause()
+        producer.produce(topic, b"in flight")
+        wait_until(lambda: any(it.api == 0 for it in cluster.witness.pending()), "a pending Produce")
+        threading.Timer(6, cluster[1].resume).start()
+        with pytest.raises(KafkaException, match="1 message.s. remaining"):
+            producer.abort_transaction(20)
+        equal(cluster.witness.pending(), [], "requests that the broker has not answered")
+        producer.abort_transaction(10)
+        test.prove("the broker is back after 6 s, the call fails after 20 s, and the next call aborts the transaction")

@@ -185,7 +185,8 @@ class TransactionalProducer(Worker):
         except KafkaException as e:
             if not e.args[0].txn_requires_abort():
                 raise
-        self._retry(self.producer.abort_transaction)
+        # A record that fails during the call holds it until its timeout, and only the next call discards that record.
+        self._retry(self.producer.abort_transaction, timeout=5)
         self.aborted += 1
 
     def _send_offsets(self):
@@ -204,10 +205,10 @@ class TransactionalProducer(Worker):
                 return False
 
     @staticmethod
-    def _retry(call, *arguments):
+    def _retry(call, *arguments, timeout=WAIT):
         while True:
             try:
-                return call(*arguments, WAIT)
+                return call(*arguments, timeout)
             except KafkaException as e:
                 if not e.args[0].retriable():
                     raise
