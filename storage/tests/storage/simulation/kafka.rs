@@ -15,21 +15,29 @@ use crate::jvm::{Broker, Kafka, format_directory};
 
 const PARTITIONS: i32 = 50;
 
-/// The lines that `ReadAll.java` must print for the log of `world`.
-fn expected_lines(partition: i32, world: &World) -> Vec<String> {
-    let (log, history, mut lines) = (world.log(), &world.model.history, Vec::new());
+/// The lines that `ReadAll.java` must print for the log of `world`, and those that it may print too.
+///
+/// Kafka deletes the producer snapshot at the log start offset. It can then forget where an open transaction began, and
+/// serve the committed records before the first batch of it that is still stored.
+fn expected_lines(partition: i32, world: &World) -> (Vec<String>, Vec<String>) {
+    let (log, history) = (world.log(), &world.model.history);
+    let (mut required, mut permitted) = (Vec::new(), Vec::new());
+    let mut may_be_stable = history.unstable().any(|it| it.offset < log.log_start_offset().get());
     for header in check::stored(&log).unwrap().iter().filter(|it| !it.is_control()) {
         let entry = history.0.iter().find(|it| it.offset == header.base_offset).unwrap();
+        may_be_stable &= history.is_committed(entry).is_some();
         // A batch's records have one key, so compaction keeps the last one.
         for offset in header.next_offset() - i64::from(header.record_count)..header.next_offset() {
             let record = format!("{partition} {offset} {} {}", entry.timestamp, entry.key().unwrap());
-            lines.push(format!("read_uncommitted {record}"));
-            if offset < log.last_stable_offset().get() && history.is_committed(entry) == Some(true) {
+            required.push(format!("read_uncommitted {record}"));
+            let is_stable = offset < log.last_stable_offset().get();
+            if (is_stable || may_be_stable) && history.is_committed(entry) == Some(true) {
+                let lines = if is_stable { &mut required } else { &mut permitted };
                 lines.push(format!("read_committed {record}"));
             }
         }
     }
-    lines
+    (required, permitted)
 }
 
 #[test]
@@ -44,8 +52,8 @@ fn kafka_serves_the_same_records_from_recovered_logs() {
 
     let worlds = weir_testkit::seeds(1000).map(|seed| plan(seed, seed % 4 == 0));
     let worlds = worlds.map(|(settings, steps)| run(settings, &steps, None).unwrap());
-    let worlds = worlds.filter(|world| expected_lines(0, world).len() >= 10);
-    let (data, mut expected) = (root.path().join("data"), BTreeSet::new());
+    let worlds = worlds.filter(|world| expected_lines(0, world).0.len() >= 10);
+    let (data, mut required, mut permitted) = (root.path().join("data"), BTreeSet::new(), BTreeSet::new());
     let mut checkpoints = BTreeMap::<_, OffsetMap>::new();
     for (partition, world) in (0..PARTITIONS).zip(worlds) {
         let (log, name) = (world.log(), TopicPartition::new("t", partition));
@@ -58,7 +66,9 @@ fn kafka_serves_the_same_records_from_recovered_logs() {
             let offset = log.log_dir().read_checkpoint(file).remove(log.topic_partition());
             checkpoints.entry(file).or_default().extend(offset.map(|offset| (name.clone(), offset)));
         }
-        expected.extend(expected_lines(partition, &world));
+        let lines = expected_lines(partition, &world);
+        required.extend(lines.0);
+        permitted.extend(lines.1);
     }
     assert_eq!(checkpoints[RECOVERY_POINT_CHECKPOINT].len(), PARTITIONS as usize);
     for (file, offsets) in checkpoints {
@@ -70,7 +80,7 @@ fn kafka_serves_the_same_records_from_recovered_logs() {
     let _broker = Broker::start(&kafka, &properties, &address);
     let served: BTreeSet<_> =
         read_all().lines().filter(|it| it.starts_with("read_")).map(str::to_owned).collect();
-    let (missing, surplus) = (&expected - &served, &served - &expected);
+    let (missing, surplus) = (&required - &served, &(&served - &required) - &permitted);
     assert!(missing.is_empty() && surplus.is_empty(), "Kafka omits {missing:#?} and adds {surplus:#?}");
     println!("{} records agree", served.len());
 }
