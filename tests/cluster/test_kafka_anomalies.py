@@ -7,8 +7,8 @@ from confluent_kafka import KafkaException, Producer
 
 from cluster.test_coordinators import ONE_PARTITION, TRANSACTIONS
 from weirtest.cluster import JVM, KAFKA_3, KAFKA_4, WEIR, Cluster
-from weirtest.kit import Test as Context
 from weirtest.kit import WAIT, equal, wait_until
+from weirtest.kit import Test as Context
 from weirtest.logins import weir
 from weirtest.session import Session
 from weirtest.weir import read_all
