@@ -418,6 +418,7 @@ class Replay:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--short", action="store_true", help="steps 1 to 5 with 8 batches, 25 readers, and a smaller heap and history; writes no chart")
+    parser.add_argument("--chart", type=Path, default=CHART, metavar="FILE", help="where to write the chart (default: the published one)")
     parser.add_argument("--keep", action="store_true", help="keep the doctor's report, and the logs and data of the last step")
     parser.add_argument("--check", action="store_true", help="has no effect, because every step is always checked")
     parser.add_argument("--copies", action="store_true", help="first time plain copies of the same bytes beside the same readers")
@@ -458,8 +459,8 @@ def main() -> int:
         else:
             shutil.rmtree(scratch)
     if not options.short:
-        CHART.write_text(chart.draw(*samples), encoding="utf-8")
-        print(f"wrote {CHART}")
+        options.chart.write_text(chart.draw(*samples), encoding="utf-8")
+        print(f"wrote {options.chart}")
     return 0
 
 

@@ -29,8 +29,8 @@ def test_memory_of_many_consumers_in_one_process():
 @pytest.mark.seconds(220)
 @pytest.mark.timeout(3600)
 @one_at_a_time
-def test_incident_replay(pytestconfig):
-    run("replay.py", *[] if pytestconfig.option.full else ["--short"])
+def test_incident_replay(pytestconfig, tmp_path):
+    run("replay.py", *["--chart", tmp_path / "replay.svg"] if pytestconfig.option.full else ["--short"])
 
 
 @pytest.mark.jvm
