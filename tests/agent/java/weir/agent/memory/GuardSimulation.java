@@ -72,6 +72,7 @@ public final class GuardSimulation {
                 new GuardSimulation(random, 5, 500).softCache();
                 new GuardSimulation(random, 5, 500).leakBesideLargeFetches();
                 new GuardSimulation(random, 5, 500, true).leakAfterAFalseSuspicion();
+                new GuardSimulation(random, 5, 500, true).windowAfterAFalseSuspicion();
             } catch (AssertionError e) {
                 throw new AssertionError("seed " + seed, e);
             }
@@ -156,10 +157,18 @@ public final class GuardSimulation {
         assert cacheBytes + keptBytes < capacityBytes * 0.94 : "the records fill " + 100 * keptBytes / capacityBytes + " % of the heap";
     }
 
-    /** No further collection can be forced in time, so only the collector's own cycles show the leak. */
+    /** The budget affords no further collection in time, so only the collector's own cycles show the leak. */
     private void leakAfterAFalseSuspicion() {
         budget.spend(1000, 0);
         run(20_000, 1, (kept, now) -> kept);
+    }
+
+    /** Minor cycles leave the garbage of a window in the old generation, so several in a row end at the ceiling. */
+    private void windowAfterAFalseSuspicion() {
+        long windowBytes = capacityBytes * (20 + random.nextInt(15)) / 100;
+        budget.spend(1000, 0);
+        run(50_000, 1, (kept, now) -> Math.min(kept, windowBytes));
+        assert policy.heldMs() == 0 : "held for " + policy.heldMs() + " ms";
     }
 
     private void run(long durationMs, int growth, Application application) {
@@ -169,7 +178,8 @@ public final class GuardSimulation {
                 nowMs += collectionMs;
                 collect(Collection.FORCED);
                 policy.endCollection(collectionMs, nowMs);
-                assert budget.count() == 1 || budget.totalMs() <= nowMs / 50 : "collections take " + budget.totalMs() + " of " + nowMs;
+                assert isConcurrent || budget.count() == 1 || budget.totalMs() <= nowMs / 50
+                    : "collections take " + budget.totalMs() + " of " + nowMs;
             }
             // A concurrent collector starts early, because the application keeps allocating during its cycles.
             if (youngBytes + bytes * growth > Math.min(capacityBytes / 4, (capacityBytes - oldBytes) / (isConcurrent ? 4 : 1))) {

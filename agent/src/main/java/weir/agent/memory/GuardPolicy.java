@@ -144,12 +144,15 @@ final class GuardPolicy {
         }
         earlyBytes = earlyBytes < 0 ? suspected.deliveredBytes : liveBytes < floorBytes ? 0 : earlyBytes;
         floorBytes = Math.min(floorBytes, liveBytes);
-        boolean isFull = kind != Collection.PARTIAL || isConcurrent && !isHolding && staysFull(liveBytes);
+        if (kind == Collection.PARTIAL && isConcurrent && !isHolding && staysFull(liveBytes)) {
+            isCollectionDue = true;
+            isCollecting = true;
+        }
         suspected.restart(liveBytes);
         if (kind == Collection.FORCED && !isHolding) {
             checkSuspicion(liveBytes);
         }
-        if (isFull) {
+        if (kind != Collection.PARTIAL) {
             likely.restart(liveBytes);
             if (!isHolding && liveBytes >= ceilingBytes() - marginBytes()) {
                 isHolding = true;
@@ -222,8 +225,9 @@ final class GuardPolicy {
     }
 
     /**
-     * A concurrent collector has no full collection that would start a hold before the heap runs out. Two cycles in a row that end at the
-     * ceiling stand for one. Just above a large cache, that can be only what the application has allocated during them.
+     * A concurrent collector has no full collection that would start a hold before the heap runs out. So two cycles in a row that end at
+     * the ceiling force one, even beyond the budget. They start no hold themselves, because minor cycles leave the old garbage. Just above
+     * a large cache, the size can be only what the application has allocated during them.
      */
     private boolean staysFull(long liveBytes) {
         return Math.min(suspected.measuredBytes, liveBytes) >= Math.max(ceilingBytes(), floorBytes + capacityBytes / 4);
