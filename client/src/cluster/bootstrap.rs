@@ -17,9 +17,7 @@ pub(crate) fn parse_bootstrap(list: &str, protocol: SecurityProtocol) -> Result<
             "SASL_PLAINTEXT" => protocol.uses_sasl(),
             "SASL_SSL" => protocol.uses_tls() && protocol.uses_sasl(),
             "HTTP" | "HTTPS" => {
-                return Err(invalid(format!(
-                    "{entry:?} is a URL; give host:port, as in PLAINTEXT://host:9092"
-                )));
+                return Err(invalid(format!("{entry:?} is a URL; give host:port, as in localhost:9092")));
             }
             _ => true,
         };

@@ -201,7 +201,14 @@ async fn why_no_record(consumer: &Consumer, ends: &Ends, options: &Options) -> R
             return Ok("the group has assigned no partition to this member".to_owned());
         }
         _ if !has_partitions => return Ok("no topic matches".to_owned()),
-        _ if ends.are_empty(consumer).await? => "the partitions are empty",
+        // With read_committed, the end is the last stable offset.
+        _ if ends.are_empty(consumer).await? => {
+            if options.reads_committed {
+                "the partitions have no visible record"
+            } else {
+                "the partitions are empty"
+            }
+        }
         _ if is_member => {
             "the group is at the end of each partition; a new group starts there without --from-beginning, and `weir group \
              reset-offsets` moves an existing one"
