@@ -124,7 +124,7 @@ def test_a_live_transaction_is_listed_and_does_not_hang(t):
     producer.init_transactions(WAIT)
     producer.begin_transaction()
     producer.produce(topic, b"open", partition=1)
-    producer.flush(WAIT)
+    equal(producer.flush(WAIT), 0, "the unsent records")
     [listed] = [it for it in transaction.json("list", "--state", "ongoing") if it["transactional_id"] == name]
     equal(listed["partitions"], [{"topic": topic, "partition": 1}], "the transaction's partitions")
     check(name not in transaction("list", "--state", "empty,CompleteCommit"), "the filter lets an open transaction pass")
@@ -135,7 +135,7 @@ def test_a_live_transaction_is_listed_and_does_not_hang(t):
 
     consume = Command(t, "consume")
     committed = (topic, "-e", "--isolation-level", "read_committed")
-    check(consume(*committed) == "" and "open transaction" in consume.stderr, consume.stderr)
+    check(consume(*committed) == "" and "no visible record" in consume.stderr and "open transaction" in consume.stderr, consume.stderr)
     t.run(t.weir, "produce", "-b", t.bootstrap, topic, "-p", 1, stdin="later\n")
     equal(transaction.json("abort", f"{topic}:1", "--start-offset", 0, "--force")[0]["producer_id"], listed["producer_id"], "the producer")
     wait_until(lambda: consume(*committed) == "later\n", "the record after the aborted one")

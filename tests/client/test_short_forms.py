@@ -113,20 +113,6 @@ def test_consume_with_exit_prints_records_or_a_reason(t):
 
 
 @on(WEIR)
-def test_records_of_an_open_transaction_are_not_called_absent(t):
-    from confluent_kafka import Producer
-    consume, topic, producer = Command(t, "consume"), t.topic(), Producer({"bootstrap.servers": t.bootstrap, "transactional.id": "open"})
-    producer.init_transactions(WAIT)
-    producer.begin_transaction()
-    producer.produce(topic, "pending")
-    equal(producer.flush(WAIT), 0, "the unsent records")
-    equal(consume(topic, "-e", "--isolation-level", "read_committed"), "", "the records")
-    check("no visible record" in consume.stderr and "open transaction" in consume.stderr, consume.stderr)
-    producer.abort_transaction(WAIT)
-    t.prove("the reason names the open transaction, and does not call the partitions empty")
-
-
-@on(WEIR)
 def test_the_manuals_copy_leaves_out_aborted_records(t):
     from confluent_kafka import Producer
     producer = Producer({"bootstrap.servers": t.bootstrap, "transactional.id": "shop"})
