@@ -6,6 +6,7 @@ import subprocess
 import sys
 import zipfile
 
+from compat import agent
 from weirtest import java_package, python_package
 
 # It runs in a process of its own, because the package replaces classes of confluent-kafka.
@@ -31,8 +32,8 @@ for name in weir.__all__:
 for name, value in weir.status().items():
     print("weir.status() has", name, "of", type(value).__name__)
 """
-# System properties, consumer properties, metrics and MBean names are string constants of the classes.
-JAVA_NAMES = re.compile(r"^ +#\d+ = String +#\d+ +// (weir\.[a-z.]*|weir:type=\w+|(?:buffer|memory)[.-][a-z.-]+)$", re.MULTILINE)
+# System properties, consumer properties, metrics and MBean names are string constants of the classes, and so are two of the agent's packages.
+JAVA_NAMES = re.compile(r"^ +#\d+ = String +#\d+ +// (weir\.(?!agent\.(?:core)?$)[a-z.]*|weir:type=\w+|(?:buffer|memory)[.-][a-z.-]+)$", re.MULTILINE)
 
 
 def output(*command, **options):
@@ -62,3 +63,4 @@ def java_facts():
 def facts(test):
     yield from python_facts(test)
     yield from java_facts()
+    yield from agent.application_facts(test, java_package.assemble(), "java agent")

@@ -4,11 +4,15 @@ import json
 import re
 import subprocess
 import urllib.request
+from collections.abc import Iterator
 from pathlib import Path
 
 from compat import format2, format3, format4, stored
+from weirtest import batches, tiered
 from weirtest.brokers import BINARY, ROOT, free_port
+from weirtest.cluster import Cluster
 from weirtest.kit import wait_until
+from weirtest.session import Session
 
 EVIDENCE = Path(__file__).resolve().parent / "evidence"
 RECORDED = EVIDENCE.with_name("interface.txt")
@@ -103,10 +107,15 @@ def added_facts(test):
                     "group --describe --group billing", "group --describe --group billing --state",
                     "group --reset-offsets --group billing --all-topics --to-earliest", "group --delete --group ledger",
                     "features --describe", "acl --list", "quota --describe", "user describe", "group --list --prefix bill",
-                    "topic create worded", "user --list"):
+                    "topic create worded", "user --list", "records delete codecs --before-offset 30 --dry-run",
+                    "records delete codecs --older-than 7d --force", "records delete recompressed --all --force", "records delete missing --all --force"):
+        yield from output(command, "-b", server.bootstrap)
+    Session(server, "live").write("worded", b"never committed")
+    for command in ("transaction list --state ongoing", "transaction find-hanging worded", "transaction abort worded:0 --start-offset 0",
+                    "transaction abort worded:0 --start-offset 0 --force"):
         yield from output(command, "-b", server.bootstrap)
     yield from routes(server, ("/livez", "/readyz", "/status/topics", "/status/lag", "/readyz/in-sync", "/status/disks",
-                               "/status/history?range=1h", "/status/requests?range=1h"))
+                               "/status/history?range=1h", "/status/requests?range=1h", "/status/listeners"))
     with urllib.request.urlopen(f"http://{state_address}/v1/broker-state", timeout=120) as page:
         yield from fields("/v1/broker-state: $", json.load(page))
     server.stop()
@@ -132,6 +141,26 @@ def documented_metrics():
 
 def member_facts(node):
     yield from (f"member {fact}" for fact in routes(node))
+
+
+def move_facts(cluster: Cluster) -> Iterator[str]:
+    """Facts of `weir reassign` and `weir leaders`, in a cluster of two brokers."""
+    def run(command: str, *more: object) -> Iterator[str]:
+        return (f"member {fact}" for fact in output(command, *map(str, more), "-b", cluster.bootstrap))
+    plan, generate = cluster.directory / "plan.json", "reassign generate moved --replication-factor 2"
+    cluster.create_topic([[1]], name="moved")
+    tiered.produce_all(cluster[1].wire(), "moved", 0, [batches.build([bytes(900_000)])] * 8)
+    plan.write_text(weir(*generate.split(), "-b", cluster.bootstrap).stdout)
+    yield from run(generate)
+    # With this throttle, the move does not end.
+    yield from run("reassign execute --throttle 1", plan)
+    cluster.wait_partition("moved", 0, lambda it: it["replicas"] == [1, 2], "the move")
+    yield from run("reassign list")
+    for command in ("reassign verify", "reassign cancel", "reassign execute", "reassign watch"):
+        yield from run(command, plan)
+    cluster.wait_isr("moved", 0, [1, 2])
+    cluster.reassign("moved", 0, [2, 1])
+    yield from run("leaders elect moved")
 
 
 def third_facts(server):

@@ -119,7 +119,7 @@ def record_latest(test):
     with format2.cluster_on(test, stored.unpack(test, f"{format2.RELEASE}-cluster")) as cluster:
         cluster.start()
         format2.observe_member(cluster)
-        facts |= set(interface.member_facts(cluster[1]))
+        facts |= {*interface.member_facts(cluster[1]), *interface.move_facts(cluster)}
     save_added_facts(test, release, facts)
 
 

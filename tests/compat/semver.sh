@@ -6,7 +6,7 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 cd "$root"
 source tests/install.sh
 
-release=a11d266a
+release=6c3b4275
 home=$dir/semver
 [ -x "$dir/bin/cargo-semver-checks" ] || again cargo install --quiet --locked cargo-semver-checks@0.51.0 --root "$dir"
 # Other set-ups need not wait for the comparison.

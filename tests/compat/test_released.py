@@ -2,10 +2,11 @@
 
 import json
 import re
+import shutil
 
 import pytest
 
-from compat import agent, bindings, format2, format3, format4, format5, interface, stored, summary
+from compat import agent, bindings, format2, format3, format4, format5, format6, interface, stored, summary
 from weirtest.kit import check, equal, wait_until
 from weirtest.session import Session, is_settled
 
@@ -111,7 +112,35 @@ def test_released_coordinator_sizes_open(test, release, how):
     test.prove("a server that chooses its budget starts on the released record with all of its state, and writes its own record")
 
 
-@pytest.mark.seconds(20)
+@pytest.mark.slow
+@pytest.mark.parametrize("how", ["clean", "killed"])
+@pytest.mark.parametrize("release", format6.RELEASES)
+def test_released_topic_ids_of_offsets_apply(test, release, how):
+    name = f"{release}-{how}"
+    home, state, released = stored.unpack(test, name), expected_of(name)["state"], test.scratch / "offsets"
+    committed = (("billing", "codecs"), ("audit-ä", "codecs"), ("ledger", "transactional"))
+    equal(format6.topic_ids(home / "data"), {(group, topic, state[f"id of {topic}"]) for group, topic in committed}, "the stored topic ids")
+    for log in (home / "data").glob(f"{format6.OFFSETS}-*"):
+        shutil.copytree(log, released / log.name)
+
+    server = format2.serve(test, home)
+    equal(server.wire().call("DeleteTopics", names=["codecs"], timeout_ms=60_000)["topics"][0]["error"], 0, "DeleteTopics")
+    equal(server.wire().create_topic("codecs", 5), 0, "CreateTopics")
+    equal(server.stop(), 0, "exit code")
+    # With the released logs, the coordinator has missed the deletion.
+    test.expect_errors(f"records at the end of the log are missing partition={format6.OFFSETS}")
+    for log in released.iterdir():
+        shutil.rmtree(server.data / log.name)
+        shutil.copytree(log, server.data / log.name)
+    server.start()
+    client = server.wire()
+    wait_until(lambda: client.call("ListGroups")["error"] == 0, "the groups are loaded")
+    equal({client.committed("billing", "codecs", index) for index in range(5)}, {(0, -1)}, "the offsets of the deleted topic")
+    equal(str(client.committed("ledger", "transactional", 0)), state["transactional offset"], "the offset of another topic")
+    test.prove("plain and transactional commits have their topic ids, so a new topic with the same name inherits no offset")
+
+
+@pytest.mark.seconds(30)
 @pytest.mark.jvm
 @pytest.mark.alone
 def test_released_cluster_opens(test):
@@ -123,7 +152,7 @@ def test_released_cluster_opens(test):
         cluster.compare_replicas("replicated")
         cluster.move_leader("replicated", 0, 1)
         format2.observe_member(cluster)
-        check_facts(recorded_facts(MEMBER), interface.member_facts(cluster[1]))
+        check_facts(recorded_facts(MEMBER), [*interface.member_facts(cluster[1]), *interface.move_facts(cluster)])
         test.prove("two members start on their directories; the ISR grows again, although the release stored a wrong partition epoch")
 
 
@@ -165,7 +194,7 @@ def test_nothing_is_removed_from_the_bindings(test):
     test.prove(f"{len(recorded)} facts about the classes, methods, arguments, flags and names of the Java and Python consumers hold")
 
 
-@pytest.mark.seconds(15)
+@pytest.mark.seconds(25)
 @pytest.mark.jvm
 def test_nothing_is_removed_from_the_agent(test):
     recorded = recorded_facts(AGENT)
