@@ -1,4 +1,5 @@
-"""Derives an overloaded day from a seed: the small producers of that seed's ordinary day, and senders that can need more than the heap."""
+"""Derives an overloaded day from a seed: the small producers of that seed's ordinary day, senders that can need more than the heap,
+and rounds of finite work in a heap that Kafka's own state has filled."""
 
 import math
 import random
@@ -6,9 +7,9 @@ from dataclasses import dataclass
 
 from ordinary import plan as ordinary
 from ordinary.plan import KB, MB
+from overloaded.rounds import MIB, PEER, SUBJECT, Host, Round, choose_host, choose_rounds
 
-MIB, LOAD_S, MAX_CLIENTS = 1 << 20, 24, 300
-SUBJECT, PEER = 1, 2
+LOAD_S, MAX_CLIENTS = 24, 300
 
 
 @dataclass(frozen=True)
@@ -37,10 +38,14 @@ class Senders:
 
 @dataclass(frozen=True)
 class Day:
+    """The comparison of throughput runs `load` and `bystanders` in `heap_mib`. The search for harm runs `rounds` on `host`."""
+
     seed: int
     heap_mib: int
     load: tuple[Senders, ...]
     bystanders: tuple[Senders, ...]
+    host: Host
+    rounds: tuple[Round, ...]
 
     @property
     def pool_bytes(self) -> int:
@@ -68,7 +73,9 @@ def generate(seed: int) -> Day:
         load.append(Senders("outlier", 1, size_bytes, period_s=LOAD_S, upload_s=3, retries=chance.choice((0, 3)), spread=0.2))
     steady = ordinary.generate(seed).producers[0]
     small = Senders("small", 1, steady.records * steady.record_bytes, steady.gaps_ms[0] / 1000, (SUBJECT, PEER))
-    return Day(seed, heap_mib, tuple(load), (small, Senders("replicated", 1, chance.choice((500 * KB, 2 * MB)), 0.5, (PEER, SUBJECT))))
+    replicated = Senders("replicated", 1, chance.choice((500 * KB, 2 * MB)), 0.5, (PEER, SUBJECT))
+    host = choose_host(chance)
+    return Day(seed, heap_mib, tuple(load), (small, replicated), host, choose_rounds(chance, host))
 
 
 def _senders(chance: random.Random, topic: str, size_bytes: int, demand_bytes: float) -> Senders:

@@ -4,7 +4,8 @@ import tempfile
 from collections import Counter
 from pathlib import Path
 
-from overloaded.plan import MIB, SUBJECT, Day
+from overloaded.plan import Day
+from overloaded.rounds import MIB, SUBJECT
 from overloaded.senders import Sender, request_body, send_all
 from overloaded.verdict import AGENT, QUEUED, Result
 from weirtest import agent, batches, brokers, jvm, kit

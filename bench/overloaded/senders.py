@@ -7,8 +7,10 @@ import socket
 import struct
 import time
 from collections import Counter
+from typing import Any
 
 from overloaded.plan import LOAD_S, Senders
+from overloaded.rounds import MIB
 from weirtest import batches, frames
 
 # As with the Java producer's send.buffer.bytes, the kernel takes only a small part of a large request.
@@ -17,26 +19,64 @@ MIN_STEP_BYTES = 32 << 10
 
 
 def request_body(senders: Senders) -> bytes:
-    """A Produce request after its header."""
-    topics = [{"name": senders.topic, "partitions": [{"index": 0, "records": batches.build([bytes(senders.size_bytes)])}]}]
     timeout_ms = int(1000 * senders.timeout_s) if senders.states_timeout else DEFAULT_TIMEOUT_MS
-    _, _, flexible, kind, _ = frames.APIS["Produce"]
-    return bytes(frames.encode({"transactional_id": None, "acks": -1, "timeout_ms": timeout_ms, "topics": topics}, kind, flexible))
+    return produce_body(senders.topic, batches.build([bytes(senders.size_bytes)]), timeout_ms)
+
+
+def produce_body(topic: str, batch: bytes, timeout_ms: int, transactional_id: str | None = None) -> bytes:
+    topics = [{"name": topic, "partitions": [{"index": 0, "records": batch}]}]
+    return encode("Produce", transactional_id=transactional_id, acks=-1, timeout_ms=timeout_ms, topics=topics)
+
+
+def encode(api: str, **fields: object) -> bytes:
+    """A request after its header."""
+    _, _, flexible, kind, _ = frames.APIS[api]
+    return bytes(frames.encode(fields, kind, flexible))
+
+
+class Link:
+    """One client's connection, which is opened when a request needs it."""
+
+    def __init__(self, address: str, client_id: str) -> None:
+        host, port = address.rsplit(":", 1)
+        self.address, self.client_id = (host, int(port)), client_id.encode()
+        self.connection: socket.socket | None = None
+
+    def close(self) -> None:
+        if self.connection:
+            self.connection.close()
+        self.connection = None
+
+    async def call(self, api: str, body: bytes, upload_s: float = 0, gate: asyncio.Event | None = None) -> Any:
+        """Returns the response. The request's last byte waits for `gate`."""
+        key, version, flexible, _, kind = frames.APIS[api]
+        connection, send = self.connection or await self._connect(), asyncio.get_running_loop().sock_sendall
+        header = struct.pack(">hhih", key, version, 0, len(self.client_id)) + self.client_id + bytes(flexible)
+        await send(connection, struct.pack(">i", len(header) + len(body)) + header)
+        await _upload(connection, memoryview(body)[:-1 if gate else None], upload_s)
+        if gate:
+            await gate.wait()
+            await send(connection, body[-1:])
+        response = await _read(connection, int.from_bytes(await _read(connection, 4)))
+        return frames.Reader(response[4 + flexible:]).value(kind, flexible)
+
+    async def _connect(self) -> socket.socket:
+        self.connection = connection = socket.socket()
+        connection.setblocking(False)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES)
+        await asyncio.get_running_loop().sock_connect(connection, self.address)
+        return connection
 
 
 class Sender:
     """`counts` has its acknowledged records, its failed records, and its failed attempts by their cause."""
 
     def __init__(self, senders: Senders, number: int, address: str, body: bytes) -> None:
-        host, port = address.rsplit(":", 1)
-        self.senders, self.body, self.address = senders, memoryview(body), (host, int(port))
+        self.senders, self.body = senders, body
+        self.link = Link(address, senders.topic if senders.shares_id else f"{senders.topic}-{number}")
         self.phase_s = senders.period_s * senders.spread * (number + 0.5) / senders.clients
-        name = (senders.topic if senders.shares_id else f"{senders.topic}-{number}").encode()
-        key, version, *_ = frames.APIS["Produce"]
-        header = struct.pack(">hhih", key, version, 0, len(name)) + name
-        self.header = struct.pack(">i", len(header) + len(body)) + header
         self.counts: Counter[str] = Counter()
-        self.connection: socket.socket | None = None
 
     async def run(self, began: float) -> None:
         """No attempt begins after LOAD_S. The last record is due a second earlier, so that a short delay does not change the counts."""
@@ -49,58 +89,41 @@ class Sender:
                 self.counts[outcome] += 1
                 if outcome == "acknowledged" or time.monotonic() >= end:
                     break
-                self._close()
+                self.link.close()
                 await asyncio.sleep(BACKOFF_S)
             else:
                 self.counts["failed records"] += 1
-        self._close()
-
-    def _close(self) -> None:
-        if self.connection:
-            self.connection.close()
-        self.connection = None
+        self.link.close()
 
     async def _attempt(self) -> str:
         try:
             async with asyncio.timeout(self.senders.timeout_s):
-                connection = self.connection or await self._connect()
-                await self._upload(connection)
-                response = await _read(connection, int.from_bytes(await _read(connection, 4)))
+                response = await self.link.call("Produce", self.body, self.senders.upload_s)
         except TimeoutError:
             return "timeouts"
         except OSError:
             return "disconnections"
-        _, _, flexible, _, kind = frames.APIS["Produce"]
-        error = frames.Reader(response[4:]).value(kind, flexible)["topics"][0]["partitions"][0]["error"]
+        error = response["topics"][0]["partitions"][0]["error"]
         return f"error {error}" if error else "acknowledged"
 
-    async def _connect(self) -> socket.socket:
-        self.connection = connection = socket.socket()
-        connection.setblocking(False)
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES)
-        await asyncio.get_running_loop().sock_connect(connection, self.address)
-        return connection
 
-    async def _upload(self, connection: socket.socket) -> None:
-        send, size_bytes = asyncio.get_running_loop().sock_sendall, len(self.body)
-        await send(connection, self.header)
-        steps = max(1, min(round(self.senders.upload_s / PACE_S), size_bytes // MIN_STEP_BYTES))
-        step_s, due = self.senders.upload_s / steps, time.monotonic()
-        for step in range(steps):
-            # A link does not catch up after it has been blocked.
-            due = max(due + step_s, time.monotonic())
-            await asyncio.sleep(due - time.monotonic())
-            await send(connection, self.body[size_bytes * step // steps:size_bytes * (step + 1) // steps])
+async def _upload(connection: socket.socket, body: memoryview, upload_s: float) -> None:
+    steps = max(1, min(round(upload_s / PACE_S), len(body) // MIN_STEP_BYTES))
+    step_s, due = upload_s / steps, time.monotonic()
+    for step in range(steps):
+        # A link does not catch up after it has been blocked.
+        due = max(due + step_s, time.monotonic())
+        await asyncio.sleep(due - time.monotonic())
+        await asyncio.get_running_loop().sock_sendall(connection, body[len(body) * step // steps:len(body) * (step + 1) // steps])
 
 
 async def _read(connection: socket.socket, size_bytes: int) -> bytes:
-    data = b""
+    data = bytearray()
     while len(data) < size_bytes:
-        if not (more := await asyncio.get_running_loop().sock_recv(connection, size_bytes - len(data))):
+        if not (more := await asyncio.get_running_loop().sock_recv(connection, min(MIB, size_bytes - len(data)))):
             raise ConnectionError("closed by the broker")
         data += more
-    return data
+    return bytes(data)
 
 
 def send_all(senders: list[Sender]) -> None:

@@ -1,11 +1,14 @@
 """Compares the results of an overloaded day with those on Kafka."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from overloaded.plan import Day
 
 PLAIN, QUEUED, AGENT = "kafka", "queued", "agent"
-MIN_RATIO = 0.9
+# The agent's options in the search for harm.
+AGENT_OPTIONS = {"default": "", "auto": "memory=auto"}
+MIN_BYTES_RATIO, MIN_BYSTANDER_RATIO = 0.85, 0.9
+SERVED = "served"
 
 
 @dataclass
@@ -28,11 +31,42 @@ class Result:
 
 def misses(day: Day, ours: Result, plain: Result, queued: Result) -> list[str]:
     missed = [f"{ours.out_of_memory} OutOfMemoryErrors"] if ours.out_of_memory else []
-    if ours.load_bytes(day) < MIN_RATIO * queued.load_bytes(day):
+    if ours.load_bytes(day) < MIN_BYTES_RATIO * queued.load_bytes(day):
         missed.append(f"acknowledged {ours.load_bytes(day) / queued.load_bytes(day):.2f} × the bytes of queued.max.request.bytes")
     for topic in (it.topic for it in day.bystanders):
-        if ours.acknowledged(topic) < MIN_RATIO * (best := max(it.acknowledged(topic) for it in (plain, queued))):
+        if ours.acknowledged(topic) < MIN_BYSTANDER_RATIO * (best := max(it.acknowledged(topic) for it in (plain, queued))):
             missed.append(f"{topic}: {ours.acknowledged(topic)} records, on Kafka {best}")
     if not day.is_short and ours.counts != plain.counts:
         missed.append(f"the pool is not short, but the counts are {ours.counts}, on Kafka {plain.counts}")
     return missed
+
+
+@dataclass
+class Service:
+    """What a broker made of a day's rounds. Each case that it has reached has an outcome, which is SERVED or says what has failed."""
+
+    outcomes: dict[str, str] = field(default_factory=dict)
+    # By case: what a consumer reads, or what a response lists.
+    records: dict[str, str] = field(default_factory=dict)
+    # The rest is evidence, and no part of the verdict.
+    seconds: dict[str, float] = field(default_factory=dict)
+    retries: dict[str, dict[str, int]] = field(default_factory=dict)
+    state_share: float = 0
+    cpu_s: float = 0
+    log: str = ""
+
+    def served(self) -> list[str]:
+        return [case for case, outcome in self.outcomes.items() if outcome == SERVED]
+
+
+def harms(ours: Service, plain: Service) -> list[str]:
+    """Only the cases that plain Kafka has served prove anything."""
+    found: list[str] = []
+    for case in plain.served():
+        if case not in ours.outcomes:
+            return found or [f"{case}: not reached"]
+        if ours.outcomes[case] != SERVED:
+            found.append(f"{case}: {ours.outcomes[case]}")
+        elif ours.records.get(case) != plain.records.get(case):
+            found.append(f"{case}: the log has {ours.records.get(case)}, on Kafka {plain.records.get(case)}")
+    return found

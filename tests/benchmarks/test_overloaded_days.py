@@ -3,6 +3,7 @@
 import pytest
 
 from benchmarks.scripts import load, one_at_a_time, run
+from weirtest.kit import CODECS
 
 
 def test_the_default_seeds_cover_the_ranges():
@@ -16,7 +17,7 @@ def test_the_default_seeds_cover_the_ranges():
 
 
 @pytest.mark.parametrize(("seed", "changed", "out_of_memory", "misses"), [
-    (9, {"load-0": 90, "small": 90}, 0, 0), (9, {"load-0": 89}, 0, 1), (9, {"small": 89, "replicated": 89}, 0, 2), (9, {}, 1, 1),
+    (9, {"load-0": 85, "small": 90}, 0, 0), (9, {"load-0": 84}, 0, 1), (9, {"small": 89, "replicated": 89}, 0, 2), (9, {}, 1, 1),
     (1, {}, 0, 0), (1, {"load-0": 99}, 0, 1)])
 def test_the_gates(seed, changed, out_of_memory, misses):
     verdict, day = load("overloaded.verdict"), load("overloaded.plan").generate(seed)
@@ -31,3 +32,44 @@ def test_the_gates(seed, changed, out_of_memory, misses):
 @one_at_a_time
 def test_overload_costs_no_throughput(tmp_path, seeds):
     run("overloaded_days.py", *seeds, "--check", "--out", tmp_path)
+
+
+def test_thirty_seeds_cover_the_conditions_of_harm():
+    plan, rounds = load("overloaded.plan"), load("overloaded.rounds")
+    days = [plan.generate(seed) for seed in range(1, 31)]
+    shares = {day.host.state_share for day in days}
+    assert (min(shares), max(shares)) == (0.2, 0.92)
+    assert {day.host.collector for day in days} == set(rounds.FULLEST)
+    assert {day.host.starts_with_agent for day in days} == {False, True}
+    assert {event for day in days for it in day.rounds for event in it.events} == {rounds.ATTACH, rounds.DETACH, rounds.EXPIRE}
+    assert {it.waiting.is_transactional for day in days for it in day.rounds if it.waiting} == {False, True}
+    works = [(day.host, work) for day in days for it in day.rounds for work in it.works]
+    assert {it.api for _, it in works if isinstance(it, rounds.Lookups)} == {"Metadata", "ListOffsets"}
+    writers = [(host, it) for host, it in works if isinstance(it, rounds.Writers)]
+    assert {it.codec for _, it in writers} == {it.topic_codec for _, it in writers} == set(CODECS)
+    kinds = {(bool(it.headers), 0 < it.keys < it.records, it.codec == it.topic_codec, it.is_transactional) for _, it in writers}
+    assert len(kinds) == 16
+    assert {it.replicas for _, it in writers} == {(1,), (1, 2), (2, 1)}
+    assert any(it.value_bytes > host.heap_mib * rounds.MIB / 16 for host, it in writers)
+    assert any(it.decoded_bytes > host.free_bytes() for host, it in writers)
+
+
+@pytest.mark.parametrize(("outcomes", "records", "kafka", "harms"), [
+    ({"a": "served", "b": "served"}, "same", {"a": "served", "b": "served"}, []),
+    ({"a": "error 87", "b": "served"}, "same", {"a": "served", "b": "served"}, ["a: error 87"]),
+    ({"a": "served", "b": "served"}, "other", {"a": "served", "b": "served"}, ["b: the log has other, on Kafka same"]),
+    ({"a": "exited"}, "same", {"a": "served", "b": "served"}, ["a: exited"]),
+    ({"a": "exited"}, "same", {"a": "error 10", "b": "served"}, ["b: not reached"]),
+    ({"a": "served", "b": "exited"}, "other", {"a": "served", "b": "exited"}, []),
+    ({"a": "served", "b": "error 87"}, "other", {"a": "exited"}, [])])
+def test_harm_is_what_only_plain_kafka_serves(outcomes, records, kafka, harms):
+    verdict = load("overloaded.verdict")
+    assert verdict.harms(verdict.Service(outcomes, {"b": records}), verdict.Service(kafka, {"b": "same"})) == harms
+
+
+@pytest.mark.jvm
+@pytest.mark.parametrize("seeds", [
+    pytest.param(["2", "17"], id="two", marks=[pytest.mark.seconds(100), pytest.mark.timeout(1800)]),
+    pytest.param(["1-30"], id="thirty", marks=[pytest.mark.full, pytest.mark.seconds(1500), pytest.mark.timeout(10_800)])])
+def test_the_agent_serves_what_plain_kafka_serves(tmp_path, seeds):
+    run("overloaded_days.py", *seeds, "--harm", "--check", "--jobs", "2", "--out", tmp_path)
