@@ -23,6 +23,19 @@
       <artifactId>asm-commons</artifactId>
       <version>9.9.1</version>
     </dependency>
+    <dependency>
+      <groupId>org.junit.jupiter</groupId>
+      <artifactId>junit-jupiter</artifactId>
+      <version>5.14.4</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId>
+      <artifactId>kafka-clients</artifactId>
+      <version>3.9.2</version>
+      <scope>test</scope>
+      <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
+    </dependency>
   </dependencies>
 
   <build>
@@ -36,6 +49,14 @@
           <proc>none</proc>
           <!-- ASM has an annotation attribute that Java 8 lacks. -->
           <compilerArgs><arg>-Xlint:all,-options,-classfile</arg></compilerArgs>
+        </configuration>
+      </plugin>
+      <plugin>
+        <artifactId>maven-surefire-plugin</artifactId>
+        <version>3.5.4</version>
+        <configuration>
+          <!-- The tests of the pools and the checks fill this heap. Its collector is that of Kafka's start script. -->
+          <argLine>-Xms128m -Xmx128m -XX:+UseG1GC -XX:+ExplicitGCInvokesConcurrent -XX:TieredStopAtLevel=1</argLine>
         </configuration>
       </plugin>
       <plugin>

@@ -27,7 +27,7 @@ stage_common() {
   done
   cp -r --no-preserve=mode "$root/packaging/monitoring" "$share/weir/"
   if [ -z "$agent" ]; then
-    mvn --quiet --batch-mode --file "$root/agent" -Dweir.output="$stage/agent" package >&2
+    mvn --quiet --batch-mode --file "$root/agent" -Dweir.output="$stage/agent" -Dmaven.test.skip package >&2
     agent=$stage/agent/weir-agent.jar
   fi
   install -m644 "$agent" "$share/weir/weir-agent.jar"

@@ -30,7 +30,7 @@ build=$home/build-$(stamp_of "${sources[@]}" | cut -c1-12)
 if [ ! -e "$build/done" ]; then
   say "building the agent"
   mkdir -p "$build"
-  again mvn -q -B -f "$root/agent" package -Plint -Dweir.output="$build" >"$build/mvn.log" 2>&1 \
+  again mvn -q -B -f "$root/agent" package -DskipTests -Plint -Dweir.output="$build" >"$build/mvn.log" 2>&1 \
     || { cat "$build/mvn.log" >&2; die "the agent fails to compile or to pass its lints"; }
   touch "$build/done"
 fi

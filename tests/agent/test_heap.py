@@ -76,7 +76,8 @@ class Kafka:
                     connection.sendall(bytes(MIB // 4))
         sending = self.threads.submit(upload)
         try:
-            wait_until(lambda: f"held bytes={99 * MIB} api=PRODUCE client=slow" in self.agent("status"), "the upload holds the pool")
+            # With the array's header, it fills one more of G1's regions.
+            wait_until(lambda: f"held bytes={100 * MIB} api=PRODUCE client=slow" in self.agent("status"), "the upload holds the pool")
             yield
         finally:
             done.set()
@@ -330,11 +331,6 @@ def test_a_failed_allocation_closes_only_its_connection(test):
     with small_broker(test, KAFKA_3, "180m", "-XX:-UseG1GC", "-XX:+UseSerialGC", "-Xmn90m") as (broker, status):
         check_unfit_request(test, broker, status, failed_allocations=1)
         equal(Wire(broker.bootstrap).produce("local", 0, batches.build([bytes(500_000)]))[0], 0, "the error of the next request")
-
-
-@pytest.mark.parametrize("simulation", ["PoolSimulation", "OverloadSimulation"])
-def test_the_pool(test, simulation):
-    test.driver("java", *agent.QUICK, "-ea", "-cp", f"{agent.jar().parent}/tests:{agent.jar()}", f"weir.agent.heap.{simulation}", test.seed)
 
 
 @pytest.mark.full

@@ -14,7 +14,7 @@ from weirtest.kit import WAIT, check, equal, wait_until
 from weirtest.wire import Wire
 
 pytestmark = pytest.mark.jvm
-PRODUCE, INVALID_RECORD = 0, 87
+PRODUCE, REQUEST_TIMED_OUT, INVALID_RECORD = 0, 7, 87
 HEAP_BYTES = 256 * MIB
 COMPACT = {"cleanup.policy": "compact", "segment.ms": 1, "min.cleanable.dirty.ratio": 0}
 TOPICS = {"plain": {}, "recompressed": {"compression.type": "lz4"}, "uncompressed": {"compression.type": "uncompressed"},
@@ -42,9 +42,13 @@ class Kafka:
             size = stream.read(4)
             return stream.read(struct.unpack(">i", size)[0]) if size else None
 
+    def retried(self, attempt):
+        """The error after a client's retries. The agent asks for one while its forced collections have no time left."""
+        return wait_until(lambda: (error := attempt()) != REQUEST_TIMED_OUT and [error], self.broker.tail, pause=1)[0]
+
     def produce(self, topic, batch):
         with contextlib.closing(Wire(self.broker.bootstrap)) as client:
-            return client.produce(topic, 0, batch)[0]
+            return self.retried(lambda: client.produce(topic, 0, batch)[0])
 
     def produce_legacy(self, topic, message):
         name = struct.pack(">h", len(topic)) + topic.encode()
@@ -55,12 +59,19 @@ class Kafka:
         return [line for line in self.broker.log.read_text().splitlines() if text in line]
 
     @contextlib.contextmanager
-    def refusing(self, api, partition=""):
+    def refusing(self, api, partition="", event="refused a request"):
         """The agent logs one line with the sender."""
-        before = len(self.lines("refused a request"))
+        before = len(self.lines(event))
         yield
-        new = self.lines("refused a request")[before:]
+        new = self.lines(event)[before:]
         check(len(new) == 1 and f"api={api} {SENDER}{partition and f' partition={partition}-0'}: " in new[0], f"{new}\n{self.broker.tail()}")
+
+    def await_postponement(self, topic):
+        def is_postponed():
+            equal(self.produce(topic, frames.batch([b""], batches.now_ms(), key=b"later")), 0, "a small record")
+            return [it for it in self.lines("postponed cleaning a partition") if f"partition={topic}-0: the decoded batch needs" in it]
+        wait_until(is_postponed, self.broker.tail, pause=0.5)
+        check(not self.lines("as uncleanable"), self.broker.tail())
 
     def compact(self, topic):
         """Returns when the cleaner has passed all records that the topic had, and has nothing left to do in it."""
@@ -95,18 +106,22 @@ def check_requests(test, kafka, version):
         check("this release limits arrays and tagged fields itself" in status and not kafka.lines("refused a request"), status)
         test.prove("Kafka's own limits on arrays and tagged fields apply, without the agent's")
         return
-    for api, request in [*beyond, ("METADATA", oversized.tags_in_each_topic(1000, 10_000))]:
+    for api, request in beyond:
         with kafka.refusing(api):
             equal(kafka.send(request), None, "the response")
+    # A network thread cannot wait for the collection that would make this final.
+    with kafka.refusing("METADATA", event="asked a client to retry"):
+        equal(kafka.send(oversized.tags_in_each_topic(1000, 10_000)), None, "the response")
     test.prove("requests at Kafka 4.4's limits get a response; one beyond them or beyond the heap loses its connection, and is named")
 
 
 def check_produce(test, kafka, version):
-    too_large, many, false_size = oversized.zeros(300 * MIB), oversized.zeros(MIB, 150), oversized.zeros(8, declared_bytes=1500 * MIB)
+    too_large, many, false_size = oversized.zeros(300 * MIB), oversized.zeros(100_000, 3000), oversized.zeros(8, declared_bytes=1500 * MIB)
     headers = oversized.empty_headers(3_000_000)
     # Each fits once, but not with its copies. A byte that is not UTF-8 becomes three.
     copied = oversized.large_header(b"", 130 * MIB), oversized.large_header(b"\xff" * (50 * MIB), 0)
-    cases = [(topic, batch) for topic in ("recompressed", "compacted") for batch in (too_large, many, false_size, headers, *copied)]
+    cases = [("recompressed", batch) for batch in (too_large, many, oversized.zeros(MIB, 150), false_size, headers, *copied)]
+    cases += [("compacted", too_large), ("compacted", false_size)]
     cases += [("uncompressed", oversized.zeros(120 * MIB)), ("plain", oversized.empty_records(6_000_000)),
               ("compacted", oversized.empty_records(500_000)),
               ("plain", oversized.snappy_block(1500 * MIB, framed=True)), ("plain", oversized.snappy_block(1500 * MIB, framed=False))]
@@ -116,7 +131,7 @@ def check_produce(test, kafka, version):
     if version == KAFKA_3:
         for message in oversized.legacy_message(1500 * MIB), oversized.empty_legacy_messages(2_000_000):
             with kafka.refusing("PRODUCE", "plain"):
-                equal(kafka.produce_legacy("plain", message), INVALID_RECORD, "the error in the old format")
+                equal(kafka.retried(lambda message=message: kafka.produce_legacy("plain", message)), INVALID_RECORD, "the error in the old format")
     equal({topic: kafka.client.offset_for(topic, 0, -1) for topic in TOPICS}, dict.fromkeys(TOPICS, (0, 0)), "the end offsets")
     answers = kafka.client.call("Produce", transactional_id=None, acks=-1, timeout_ms=60_000, topics=[
         {"name": topic, "partitions": [{"index": 0, "records": too_large}]} for topic in ("recompressed", "stored")])
@@ -132,19 +147,28 @@ def check_large_records(test, kafka):
             kafka.create(f"parallel{number}", TOPICS["recompressed"])
         equal(list(threads.map(lambda number: kafka.produce(f"parallel{number}", large), range(4))), [0] * 4, "the errors")
     check(batches.decode(kafka.client.fetch("parallel3", 0, 0)[-1]) == ("lz4", [bytes(HEAP_BYTES // 2)]), "the record has changed")
-    equal(kafka.client.offset_for("parallel3", 0, 1), (0, 0), "a search")
+    equal(kafka.retried(lambda: kafka.client.offset_for("parallel3", 0, 1)[0]), 0, "the error of a search")
     for codec in "none", "gzip", "snappy", "lz4", "zstd":
         values = batches.random_values(10 * MIB)
-        error, offset = kafka.client.produce("recompressed", 0, batches.build(values, codec=codec))
+        offset = kafka.client.offset_for("recompressed", 0, -1)[1]
+        error = kafka.produce("recompressed", batches.build(values, codec=codec))
         check(error == 0 and batches.decode(kafka.client.fetch("recompressed", 0, offset, 1)[-1]) == ("lz4", values), f"{codec}: {error}")
     test.prove("four concurrent records of half the heap are recompressed, and so are large batches of each codec")
 
-    # The first size that passes is just below the limit.
-    size_bytes = next(size for size in range(HEAP_BYTES, 0, -8 * MIB) if kafka.produce("compacted", oversized.zeros(size)) == 0)
-    check(size_bytes >= HEAP_BYTES // 2, f"the largest record has only {size_bytes} bytes")
+    equal(kafka.produce("compacted", large), 0, "the error on a compacted topic")
     kafka.compact("compacted")
-    check(batches.decode(kafka.client.fetch("compacted", 0, 0, 1)[-1]) == ("gzip", [bytes(size_bytes)]), "the record has changed")
-    test.prove(f"the cleaner holds the largest record that a compacted topic accepts: {size_bytes // MIB} of {HEAP_BYTES // MIB} MiB")
+    check(batches.decode(kafka.client.fetch("compacted", 0, 0, 1)[-1]) == ("gzip", [bytes(HEAP_BYTES // 2)]), "the record has changed")
+    test.prove("the cleaner holds a record of half the heap")
+
+
+def check_uncleanable_batches(test, kafka):
+    """The cleaner keeps all records of the first batch, and all headers of the second."""
+    for topic, batch in ("records", oversized.zeros(100_000, 3000)), ("wide", oversized.empty_headers(3_000_000)):
+        kafka.create(topic, COMPACT)
+        equal(kafka.produce(topic, batch), 0, "the error of Produce")
+        kafka.await_postponement(topic)
+    kafka.compact("compacted")
+    test.prove("a batch that only the cleaner cannot hold is accepted, and the cleaner goes on with the other partitions")
 
 
 def check_many_headers(test, kafka):
@@ -160,16 +184,10 @@ def check_stored_record(test, kafka, batch):
     with kafka.refusing("LIST_OFFSETS", "stored"):
         equal(kafka.client.offset_for("stored", 0, 1)[0], INVALID_RECORD, "the error of a search")
     equal(kafka.client.alter("stored", COMPACT)[0], 0, "IncrementalAlterConfigs")
-
-    def has_stopped():
-        equal(kafka.produce("stored", frames.batch([b""], batches.now_ms(), key=b"later")), 0, "a small record")
-        return kafka.lines("Marking its partition (stored-0) as uncleanable")
-    wait_until(has_stopped, kafka.broker.tail, pause=0.5)
+    kafka.await_postponement("stored")
     kafka.compact("compacted")
-    stopped = kafka.lines("stopped cleaning a partition")
-    check(len(stopped) == 1 and "partition=stored-0: the decoded batch needs" in stopped[0], stopped)
     check(batches.same(kafka.client.fetch("stored", 0, 0, 1)[-1], batch), "the stored batch has changed")
-    test.prove("a stored record that the heap cannot hold fails its search and stops only its partition's cleaning, and it stays readable")
+    test.prove("a stored record that the heap cannot hold fails its search and postpones only its partition's cleaning, and it stays readable")
 
 
 @pytest.mark.seconds(90)
@@ -179,10 +197,11 @@ def test_declared_sizes_fail_only_their_own_request(test, version):
         check_requests(test, kafka, version)
         stored = check_produce(test, kafka, version)
         check_large_records(test, kafka)
-        check_stored_record(test, kafka, stored)
         check_many_headers(test, kafka)
+        check_stored_record(test, kafka, stored)
         status = kafka.agent("status")
         check(not agent.rows(status, "unchecked") and agent.rows(status, "refused")[0]["partition"] == "stored-0", status)
+        check_uncleanable_batches(test, kafka)
         if version == KAFKA_4:
             kafka.create("limited", {**TOPICS["recompressed"], "max.decompressed.message.bytes": MIB})
             equal(kafka.produce("limited", stored), INVALID_RECORD, "the error")
@@ -209,11 +228,3 @@ def test_the_checks_follow_attach_and_removal(test, collector):
             check("sizes: off" in kafka.agent(*removal) and kafka.send(beyond), f"the checks remain after {removal}")
             equal(kafka.produce("recompressed", large), 0, "the error without the checks")
         test.prove("an attach with the option heap starts the checks, and heap=off and detach end them")
-
-
-@pytest.mark.parametrize("version", [KAFKA_3, pytest.param(KAFKA_4, marks=pytest.mark.full)])
-@pytest.mark.parametrize("scenario", ["burst", "repetition", "turns", "garbage", "uploads", "fragments", "places", "retry"])
-def test_a_busy_heap(test, scenario, version):
-    test.driver("java", "-Xms128m", "-Xmx128m", "-XX:+UseG1GC", "-XX:+ExplicitGCInvokesConcurrent", "-XX:+ExitOnOutOfMemoryError",
-                "-XX:TieredStopAtLevel=1", "-ea", "-cp", f"{agent.jar().parent}/tests:{agent.jar()}:{brokers.INTEROP}/kafka-{version}/libs/*",
-                "weir.agent.sizes.BusyHeap", scenario)

@@ -282,7 +282,3 @@ def test_the_commands_signal_no_other_program(test):
     host = Host(test, 17, "-Xrs", "-XX:+DisableAttachMechanism")
     check("does not handle SIGQUIT" in agent.run("attach", host.pid, code=1) and host("write first 1") == "1")
     test.prove("a process that SIGQUIT would end is refused")
-
-
-def test_options_escapes_and_the_table(test):
-    test.driver(*command(17), "weir.agent.requests.Invariants", test.seed)

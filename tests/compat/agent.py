@@ -42,7 +42,7 @@ def command_facts(pid: int, commands: Iterable[str], where: str, jar: Path) -> I
 
 
 def bean_facts(test):
-    for interface, owner in (("core.AgentMXBean", "core.Bean"), ("consumers.SoftLimitMXBean", "consumers.SoftLimit")):
+    for interface, owner in (("core.AgentMXBean", "core.Bean"), ("consumers.SoftLimitMXBean", "application.consumers.SoftLimit")):
         name = re.search(r"weir:type=\w+", test.run("javap", "-v", "-p", "-cp", agent.jar(), f"weir.agent.{owner}"))[0]
         getters = re.findall(r"abstract (.*) (?:get|is)(\w+)\(", test.run("javap", "-cp", agent.jar(), f"weir.agent.{interface}"))
         yield from (f"agent: {name} has {attribute} of {kind}" for kind, attribute in getters)

@@ -66,11 +66,6 @@ class Application:
         return figures, len(lines)
 
 
-@pytest.mark.parametrize("name", ["memory.GuardSimulation", "producers.QuotaSimulation"])
-def test_the_policies_on_fixed_seeds(test, name):
-    test.driver("java", *agent.QUICK, "-ea", "-cp", f"{agent.jar().parent}/tests:{agent.jar()}", f"weir.agent.{name}", 0)
-
-
 @pytest.mark.seconds(20)
 @pytest.mark.parametrize(("release", "version"), [
     (8, "2.8.2"), (17, "4.4.0"), *(full(17, it) for it in ("3.1.2", "3.3.2", "3.5.2", "3.7.0", "3.9.2", "4.0.0", "4.2.0", "4.3.1"))])

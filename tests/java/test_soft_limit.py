@@ -92,20 +92,19 @@ class Application:
 
 
 def test_the_policy(test):
-    simulate(test, "Scenarios", test.seed)
-    simulate(test, "Simulation", "invariants", *generated(test, test.seed))
+    simulate(test, "invariants", *generated(test, test.seed))
 
 
 def test_the_ratios_of_the_policy_on_fixed_seeds(test):
     """Seed 20305 saturates the network."""
-    simulate(test, "Simulation", "ratios", *generated(test, 0), applications.generate(20305))
+    simulate(test, "ratios", *generated(test, 0), applications.generate(20305))
 
 
 @pytest.mark.parametrize("seed", [20292, 20322])
 def test_consumers_that_start_together_leave_memory_for_each_other(test, seed):
     application = applications.generate(seed)
     equal((application.consumers, application.record_bytes), (50, 200_000), "the application")
-    simulate(test, "Simulation", "ratios", application)
+    simulate(test, "ratios", application)
 
 
 def generated(test, first_seed):
@@ -113,9 +112,9 @@ def generated(test, first_seed):
     return map(applications.generate, range(first_seed, first_seed + count))
 
 
-def simulate(test, name, *arguments):
-    classpath = f"{agent.jar().parent}/tests:{agent.jar()}"
-    test.driver(agent.java(17), *agent.QUICK, "-ea", "-cp", classpath, f"weir.agent.consumers.{name}", *arguments, timeout=500)
+def simulate(test, *arguments):
+    classpath = f"{agent.jar().parent}/test-classes:{agent.jar()}"
+    test.driver(agent.java(17), *agent.QUICK, "-ea", "-cp", classpath, "weir.agent.application.consumers.Simulation", *arguments, timeout=500)
 
 
 @pytest.mark.seconds(10)
@@ -212,7 +211,7 @@ def test_a_relocated_kafka_in_a_loader_that_does_not_see_the_agent(test, classes
 
 @pytest.mark.parametrize(("old", "new", "limit", "expected"), [
     (b"createFetchRequest", b"createFetchRequesT", LIMIT, "unrecognized class"),
-    full(b"nextInLineFetch", b"nextInLineFetcH", LIMIT, "unrecognized Kafka release"),
+    full(b"nextInLineFetch", b"nextInLineFetcH", LIMIT, "unrecognized class"),
     full(b"", b"", "-Dweir.memory=32Mi", "invalid -Dweir.memory=32Mi")], ids=["method", "field", "size"])
 def test_an_unrecognized_release_gets_one_line_and_no_change(test, classes, old, new, limit, expected):
     app, fork = Application(test, classes), test.scratch / "fork.jar"

@@ -67,7 +67,7 @@ public final class Host {
                 } else if (words[0].equals("open")) {
                     Class.forName(words[1]).getDeclaredField("bufferCache").setAccessible(true);
                 } else if (words[0].equals("fork")) {
-                    response = new kafka.server.KafkaApis().handle(new kafka.server.KafkaApis.Request());
+                    response = new kafka.network.Processor().handle();
                 } else {
                     response = ManagementFactory.getPlatformMBeanServer().getAttribute(new ObjectName("weir:type=Agent"), words[1]);
                 }

@@ -64,8 +64,16 @@ public final class Main implements TestExecutionListener {
     /** weir-agent.jar waits for the class of a broker's network threads, which the tests of the cleaner do not load. */
     private static void startAgentsChecks() throws ReflectiveOperationException {
         Class.forName("kafka.network.Processor", false, Main.class.getClassLoader());
-        Class<?> probe = Class.forName("weir.agent.SizeProbe");
-        if (probe.getField("active").get(null).getClass() == probe) throw new IllegalStateException("the agent does not check sizes");
+        ClassLoader agent = Class.forName("weir.agent.Probe").getField("active").get(null).getClass().getClassLoader();
+        Class<?> features = agent.loadClass("weir.agent.hook.Feature");
+        Class<?> boundaries = agent.loadClass("weir.agent.hook.Boundary");
+        Object boundary = boundaries.getMethod("of", features).invoke(null, features.getField("SIZES").get(null));
+        java.lang.reflect.Field handler = boundaries.getDeclaredField("handler");
+        handler.setAccessible(true);
+        for (int waitedMs = 0; handler.get(boundary) == null; waitedMs += 10) {
+            if (waitedMs > 120_000) throw new IllegalStateException("the agent does not check sizes");
+            java.util.concurrent.locks.LockSupport.parkNanos(10_000_000);
+        }
     }
 
     private Outcome outcomeOf(TestIdentifier test) {

@@ -1,74 +1,35 @@
 package weir.agent;
 
-import java.io.IOException;
 import java.lang.invoke.MethodHandle;
-import java.nio.ByteBuffer;
+import java.lang.invoke.MethodHandles;
+import java.lang.invoke.MethodType;
+import java.util.function.Supplier;
 
-/** What a broker's patched classes call. This class behaves as Kafka does, and the running agent replaces it with a subclass. */
-public class Probe {
+/** The one method that Kafka's patched classes call. This class changes nothing, and the running agent replaces it with a subclass. */
+public class Probe implements Supplier<MethodHandle> {
     public static volatile Probe active = new Probe();
+    private static volatile MethodHandle handle;
 
-    /** Selector.poll begins. */
-    public void polling(Object selector) {}
-
-    /** Selector.poll has unmuted the channels that lacked memory. Returns whether any is muted again. */
-    public boolean muteWaiting() {
-        return false;
+    /** The last three arguments are constants and variables, so that a patch can add them to what is on the operand stack. */
+    public static Object call(Object value, long number, int hook, Object self, Object argument) throws Throwable {
+        return active.dispatch(value, number, hook, self, argument);
     }
 
-    /** Returns the MemoryPool from which a NetworkReceive allocates. */
-    public Object poolFor(Object receive, Object transport, Object pool, int bytes) throws IOException {
-        return pool;
+    protected Object dispatch(Object value, long number, int hook, Object self, Object argument) throws Throwable {
+        return value;
     }
 
-    /** KafkaApis.handle begins. */
-    public void handling(Object apis, Object request) {}
-
-    /** KafkaApis.handle returns. */
-    public void handled() {}
-
-    /** A replica fetcher has appended its response. */
-    public void replicated() {}
-
-    /** A RemoteLogReader has been created. */
-    public void submitting(Object reader) {}
-
-    /** Calls RemoteLogManager.read. */
-    public Object read(Object reader, Object manager, Object fetchInfo, MethodHandle read) throws Throwable {
-        return read.invoke(manager, fetchInfo);
-    }
-
-    /** RemoteLogManager.lookupTimestamp opens its stream. */
-    public void searching() {}
-
-    /** RemoteLogManager.lookupTimestamp closes its stream, which it also does after a failure. */
-    public void searched() {}
-
-    /** Allocates the buffer for one batch of a RemoteLogInputStream. */
-    public ByteBuffer allocateBatch(Object stream, int bytes) {
-        return ByteBuffer.allocate(bytes);
-    }
-
-    /** Allocates the buffer that RemoteLogManager.read fills and returns. */
-    public ByteBuffer allocateRecords(int bytes) {
-        return ByteBuffer.allocate(bytes);
-    }
-
-    // These forms take their first arguments from the operand stack of the call that they replace.
-
-    public static Object atReceive(Object pool, int bytes, Object receive, Object transport) throws IOException {
-        return active.poolFor(receive, transport, pool, bytes);
-    }
-
-    public static Object atRead(Object manager, Object fetchInfo, Object reader, MethodHandle read) throws Throwable {
-        return active.read(reader, manager, fetchInfo, read);
-    }
-
-    public static ByteBuffer atBatch(int bytes, Object stream) {
-        return active.allocateBatch(stream, bytes);
-    }
-
-    public static ByteBuffer atRecords(int bytes) {
-        return active.allocateRecords(bytes);
+    /** Returns {@link #call}, for a class whose loader does not see this class. */
+    @Override
+    public final MethodHandle get() {
+        try {
+            if (handle == null) {
+                handle = MethodHandles.lookup().findStatic(Probe.class, "call",
+                    MethodType.methodType(Object.class, Object.class, long.class, int.class, Object.class, Object.class));
+            }
+            return handle;
+        } catch (ReflectiveOperationException e) {
+            throw new AssertionError(e);
+        }
     }
 }

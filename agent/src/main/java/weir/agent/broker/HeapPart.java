@@ -1,55 +1,67 @@
 package weir.agent.broker;
 
 import java.util.List;
+import weir.agent.broker.pool.Budget;
 import weir.agent.core.Options;
 import weir.agent.core.Part;
-import weir.agent.heap.Budget;
 
 /** Sets, changes and removes the limit on a broker's large heap buffers. */
 public final class HeapPart extends Part {
-    private final Hooks hooks;
+    private final SharedTraffic traffic;
 
-    public HeapPart(Hooks hooks) {
+    public HeapPart(SharedTraffic traffic) {
         super("heap");
-        this.hooks = hooks;
+        this.traffic = traffic;
     }
 
     public Budget budget() {
-        return hooks.traffic().budget;
+        return traffic.get().budget;
     }
 
     @Override
-    protected String start(Options options) throws Exception {
-        if (options.heapBytes() == 0) {
-            stop();
-            return "off";
+    protected boolean isWanted(Options options) {
+        return options.heapBytes() > 0;
+    }
+
+    @Override
+    protected void start(Options options) throws Exception {
+        // The management classes must not be loaded before the broker has started, and an application does not need them.
+        if (traffic.broker.runs()) {
+            budget().heap.watch();
         }
-        budget().resize(options.heapBytes());
-        hooks.acquire(this);
-        return options.heapBytes() + " bytes";
+        budget().resize(options.heapBytes(), options.isHeapAuto() && traffic.broker.runs());
+        traffic.acquire(this);
     }
 
     @Override
     protected void stop() throws Exception {
-        budget().resize(0);
-        hooks.release(this);
+        budget().resize(0, false);
+        traffic.release(this);
     }
 
     @Override
-    protected void tick() {
-        if (budget().isOn()) {
-            hooks.tick(this);
-            budget().tick(hooks::warn);
-        }
+    protected String state() {
+        return budget().limitBytes() + " bytes";
+    }
+
+    @Override
+    protected void check() {
+        traffic.check();
+    }
+
+    @Override
+    protected void tick() throws ReflectiveOperationException {
+        traffic.tick(this);
+        budget().tick(traffic.broker::warn);
     }
 
     @Override
     protected void describe(List<String> lines) {
-        if (budget().isOn()) {
-            hooks.describe(lines);
+        if (isOn()) {
+            traffic.broker.describe(lines);
             long maxHeapBytes = Runtime.getRuntime().maxMemory();
             if (budget().limitBytes() > maxHeapBytes / 2) {
-                lines.add("  the two pools together exceed this JVM's heap of " + maxHeapBytes + " bytes: use a quarter of the heap");
+                lines.add("  the two pools together exceed this JVM's heap of " + maxHeapBytes + " bytes: use memory=auto");
             }
             budget().rows().forEach(row -> lines.add("  " + row));
         }

@@ -5,8 +5,9 @@ import java.util.Collections;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import weir.agent.broker.pool.Budget;
 import weir.agent.core.Members;
-import weir.agent.heap.Budget;
+import weir.agent.patch.Places;
 
 /** A thread that polls one of Kafka's selectors, and the transfers on its channels. Only that thread touches the channels. */
 final class Poller {
@@ -26,7 +27,7 @@ final class Poller {
     }
 
     private static boolean isFetcher(Class<?> type) {
-        return type != null && (type.getName().replace('.', '/').equals(Release.FETCHER) || isFetcher(type.getSuperclass()));
+        return type != null && (type.getName().replace('.', '/').equals(Places.FETCHER) || isFetcher(type.getSuperclass()));
     }
 
     /** False for the clients inside a broker, such as its connection to the controller. */
@@ -45,7 +46,7 @@ final class Poller {
             Object networkReceive = Members.get(channel, "receive");
             ByteBuffer buffer = (ByteBuffer) Members.first(networkReceive, "buffer");
             if (buffer != null && isCharged(buffer.capacity())) {
-                receive(channel, networkReceive, buffer.capacity()).adopt(buffer);
+                receive(channel, networkReceive, buffer.capacity()).adopt();
             }
         }
     }
@@ -55,7 +56,7 @@ final class Poller {
         Object id = isFetcher ? Thread.currentThread() : Members.get(channel, "id");
         Receive earlier = traffic.receives.get(id);
         if (earlier != null) {
-            if (earlier.networkReceive == networkReceive) {
+            if (earlier.isOf(networkReceive)) {
                 return earlier;
             }
             earlier.end();
@@ -74,11 +75,13 @@ final class Poller {
         }
     }
 
-    boolean muteWaiting() throws ReflectiveOperationException {
-        boolean hasMuted = false;
+    /** The selector's flag makes it unmute the channels again in its next poll, also after a fault or a detach. */
+    void muteWaiting(Object selector) throws ReflectiveOperationException {
         for (Transfer transfer : transfers) {
-            hasMuted |= transfer instanceof Receive && ((Receive) transfer).muteIfWaiting();
+            if (transfer instanceof Receive && ((Receive) transfer).needsMuting()) {
+                Members.set(selector, "outOfMemory", true);
+                ((Receive) transfer).mute();
+            }
         }
-        return hasMuted;
     }
 }

@@ -2,20 +2,23 @@ package weir.agent.broker;
 
 import java.io.EOFException;
 import java.io.IOException;
+import java.lang.ref.WeakReference;
 import java.lang.reflect.InvocationTargetException;
 import java.net.InetAddress;
 import java.nio.ByteBuffer;
 import java.nio.channels.ReadableByteChannel;
 import java.nio.channels.SelectionKey;
 import java.nio.channels.SocketChannel;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
+import weir.agent.broker.pool.Budget;
+import weir.agent.broker.pool.ForcedCollections.Outcome;
+import weir.agent.broker.pool.Pool;
+import weir.agent.broker.senders.Header;
+import weir.agent.broker.senders.Senders;
 import weir.agent.core.Members;
-import weir.agent.heap.Budget;
-import weir.agent.heap.Pool;
-import weir.agent.requests.Header;
-import weir.agent.requests.Senders;
 
-/** A request, or a replica fetcher's response, from the arrival of its size until it has been handled. */
+/** A request, or a replica fetcher's response, from the arrival of its size until it has been appended or handled. */
 final class Receive extends Transfer implements Pool.Holder {
     private static final int STALL_TICKS = 5;
     /** Each attempt that finds no place in the heap costs a garbage collection. */
@@ -27,138 +30,206 @@ final class Receive extends Transfer implements Pool.Holder {
     private static final int STEPS = 512;
     /** The default of request.timeout.ms, for a message that does not state its timeout. */
     private static final long DEFAULT_TIMEOUT_NS = TimeUnit.SECONDS.toNanos(30);
-    final Object networkReceive;
     final int bytes;
     /** The handler has recorded this request. */
     volatile boolean isRecorded;
+    /** The RequestContext of a transactional request that a handler has seen, but that has not been appended yet. */
+    volatile Object unappended;
+    /** Kafka's channel refers to it until it is complete. After that, the agent must not keep its buffer alive. */
+    private final WeakReference<Object> networkReceive;
     private final Object id;
     private final Object channel;
     private final SelectionKey key;
     private final InetAddress address;
+    private final Budget budget;
+    private final long chargedBytes;
     /** The unit of progress. A request that waits is read this far, which shows its sender and whether that sender is still sending. */
     private final int stepBytes;
     private final long beganNs = System.nanoTime();
-    /** Null if the request is only recorded, or is about to be refused. */
+    private State state = State.ARRIVED;
+    /** Null if the request is only recorded, or has not been queued yet. */
     private volatile Pool.Lease lease;
     /** The charge for the received bytes of a suspended upload. It stays set, because an upload is suspended only once. */
     private volatile Pool.Lease kept;
+    private CompletableFuture<Outcome> measurement;
+    private volatile boolean isUnmeasurable;
     private volatile String sender;
     private volatile long timeoutNs = DEFAULT_TIMEOUT_NS;
     /** Kafka's ApiKeys constant, or null. */
     private Object api;
+    /** The first step of a request that waits has not arrived yet, so its channel is not muted. */
     private boolean isReadingAhead;
-    private boolean isUnfit;
     private int failures;
-    private boolean isSuspended;
-    private ByteBuffer buffer;
     private int activePosition;
     private long activeNs = beganNs;
     private boolean wasIdle;
+
+    private enum State {
+        ARRIVED,
+        /** It is large and does not seem to fit, so the agent's thread collects garbage. It has no lease meanwhile. */
+        MEASURING,
+        /** It waits for its lease, or for the next bytes after the lease has been granted. */
+        QUEUED,
+        /** Kafka has its buffer. */
+        ALLOCATED,
+        /** It has returned its buffer, and is queued again when another step has arrived. */
+        SUSPENDED,
+        /** Its connection is closed as soon as its header has named the sender. */
+        REFUSED
+    }
 
     Receive(Poller poller, Object id, Object channel, Object networkReceive, int bytes) throws ReflectiveOperationException {
         super(poller);
         this.id = id;
         this.channel = channel;
-        this.networkReceive = networkReceive;
+        this.networkReceive = new WeakReference<>(networkReceive);
         this.bytes = bytes;
+        budget = traffic.budget;
+        chargedBytes = budget.heap.footprintBytes(bytes);
         key = (SelectionKey) Members.get(channel, "selectionKey");
         address = ((SocketChannel) key.channel()).socket().getInetAddress();
         stepBytes = Math.max(Header.MAX_BYTES, Math.min(bytes / STEPS, PROGRESS_BYTES / PROGRESS_STEPS));
         sender = poller.isFetcher ? Senders.of("REPLICA_FETCH", Thread.currentThread().getName(), null, address) : null;
     }
 
-    void adopt(ByteBuffer allocated) throws ReflectiveOperationException {
-        buffer = allocated;
-        lease = pool.charge(this, use(), bytes);
+    boolean isOf(Object other) {
+        return networkReceive.get() == other;
     }
 
-    /** Returns null if the receive must wait. Kafka then mutes the channel. */
-    ByteBuffer tryAllocate(ReadableByteChannel transport) throws IOException, ReflectiveOperationException {
+    /** Charges a receive whose buffer Kafka allocates, or has allocated, by itself. */
+    void adopt() throws ReflectiveOperationException {
+        state = State.ALLOCATED;
+        if (poller.isCharged(bytes)) {
+            if (lease != null) {
+                lease.release();
+            }
+            lease = pool.charge(this, use(), chargedBytes);
+            lease.markAllocated();
+        }
+    }
+
+    /** Decides what Kafka's next call of tryAllocate gets. Without a buffer, Kafka mutes the channel. */
+    void admit(ReadableByteChannel transport) throws IOException, ReflectiveOperationException {
         if (isDisconnected) {
             throw new EOFException();
         }
-        if (lease == null && poller.isCharged(bytes)) {
-            isUnfit = isMeasured() && !traffic.budget.headroom.canHold(bytes);
-            lease = isUnfit ? null : pool.request(this, use(), bytes);
+        if (state == State.ARRIVED && !(budget.isOn() && poller.isCharged(bytes))) {
+            adopt();
         }
-        if (isUnfit || isSuspended || mustWait()) {
-            readAhead(transport);
+        if (state == State.ALLOCATED) {
+            return;
         }
-        while (!isUnfit && !isSuspended && !mustWait()) {
+        DeferredPool deferred = DeferredPool.of(networkReceive.get(), channel);
+        advance();
+        if (!isAdmitted()) {
+            readAhead(deferred, transport);
+        }
+        while (isAdmitted()) {
             try {
-                if (tryPlace()) {
-                    return buffer;
-                }
-                readAhead(transport);
+                allocate(deferred);
+                return;
             } catch (OutOfMemoryError e) {
-                readAhead(transport);
-                if (lease == null || !traffic.budget.isOn()) {
-                    throw e;
-                }
                 // The error would abort each poll before it could finish or close the transfers that fill the heap.
-                traffic.budget.failedAllocations.incrementAndGet();
+                budget.failedAllocations.incrementAndGet();
+                readAhead(deferred, transport);
+                awaitDrain();
             }
-            awaitHeap();
         }
-        // The refusal of a request waits for its header, unless it holds a lease.
-        if (isUnfit && (sender != null || lease != null)) {
-            isDisconnected = true;
-            traffic.budget.refusals.record("bytes=" + bytes + " " + sender());
-            throw new IOException("the heap cannot hold " + bytes + " bytes");
-        }
-        return null;
+        advance();
+        deferred.withhold();
     }
 
-    /** A fetcher always tries. Until all threads have adopted their receives, those would count as Kafka's own state. */
-    private boolean isMeasured() {
-        return !poller.isFetcher && traffic.ticks > 1 && traffic.budget.isOn();
-    }
-
-    /** Returns false if the heap has no place for the buffer now. */
-    private boolean tryPlace() throws ReflectiveOperationException {
-        if (lease != null && isMeasured()) {
-            return traffic.budget.headroom.tryPlace(bytes, this::allocate);
+    /** Makes the changes of state that need no byte from the peer. */
+    private void advance() throws ReflectiveOperationException {
+        if (state == State.ARRIVED && isLarge()) {
+            budget.heap.sample();
         }
-        allocate();
-        return true;
+        // Kafka's own state can also grow while the request is queued.
+        if ((state == State.ARRIVED || state == State.QUEUED && !lease.isGranted()) && !fitsBesideState()) {
+            measure();
+        }
+        if (state == State.MEASURING && measurement.isDone() && measurement.join() != Outcome.FITS) {
+            state = State.REFUSED;
+        } else if (state == State.ARRIVED || state == State.MEASURING && measurement.isDone()) {
+            // In a JVM that does not collect on request, only the allocation itself can tell.
+            isUnmeasurable = state == State.MEASURING && !fitsBesideState();
+            lease = pool.request(this, use(), chargedBytes);
+            state = State.QUEUED;
+        }
+        if (state == State.REFUSED && sender != null && !isDisconnected) {
+            boolean lacksBudget = measurement != null && measurement.getNow(null) == Outcome.NO_BUDGET;
+            disconnect(channel, lacksBudget ? budget.retries : budget.refusals, "bytes=" + bytes + " " + sender);
+        }
     }
 
-    private void allocate() throws ReflectiveOperationException {
+    /** A fetcher always tries, because it cannot be refused. */
+    @Override
+    public boolean isLarge() {
+        return bytes > budget.heap.largeBytes && !poller.isFetcher && budget.isOn() && !isUnmeasurable;
+    }
+
+    /** The request can wait for other work, but not for Kafka's own state. */
+    private boolean fitsBesideState() {
+        return !isLarge() || chargedBytes <= budget.heap.capacityBytes - budget.heap.stateBytes();
+    }
+
+    private void measure() {
+        if (lease != null) {
+            lease.release();
+        }
+        state = State.MEASURING;
+        measurement = chargedBytes > budget.heap.capacityBytes ? CompletableFuture.completedFuture(Outcome.FULL)
+            : budget.collections.collectLaterFor(this::fitsBesideState);
+        measurement.thenRun(this::wake);
+    }
+
+    private boolean isAdmitted() {
+        return state == State.QUEUED && lease.isGranted();
+    }
+
+    private void allocate(DeferredPool deferred) throws ReflectiveOperationException {
         isReadingAhead = false;
-        buffer = MemoryPools.tryAllocate(networkReceive, bytes);
         activeNs = System.nanoTime();
-        if (buffer != null && kept != null) {
-            kept.release();
+        if (deferred.allocate(bytes)) {
+            state = State.ALLOCATED;
+            if (isLarge()) {
+                // A collection that has made room for the buffer has not seen it.
+                budget.heap.sample();
+            }
+            lease.markAllocated();
+            if (kept != null) {
+                kept.release();
+            }
         }
     }
 
-    /** Waits until this pool holds a quarter less. That cannot help if this is its only lease. */
-    private void awaitHeap() throws ReflectiveOperationException {
-        long heldBytes = pool.heldBytes();
-        isUnfit = heldBytes == bytes || ++failures == MAX_FAILURES;
-        if (!isUnfit) {
-            pool.setHeadroom(heldBytes - heldBytes / 4);
-            lease = lease.renew(use());
+    /** Waiting cannot help if this is the pool's only lease. */
+    private void awaitDrain() {
+        if (pool.heldBytes() == chargedBytes || ++failures >= MAX_FAILURES) {
+            state = State.REFUSED;
+            lease.release();
+        } else {
+            lease = lease.renewAfterFailure();
         }
     }
 
     private boolean mustWait() {
-        return lease != null && buffer == null && !isDisconnected && !lease.isGranted();
+        return !isDisconnected && (state == State.MEASURING || state == State.QUEUED && !lease.isGranted());
     }
 
-    private void readAhead(ReadableByteChannel transport) throws IOException, ReflectiveOperationException {
-        ByteBuffer start = MemoryPools.defer(networkReceive, channel, Math.min(stepBytes, bytes / 2));
+    private void readAhead(DeferredPool deferred, ReadableByteChannel transport) throws IOException, ReflectiveOperationException {
         if (poller.isFetcher) {
             return;
         }
+        ByteBuffer start = deferred.start(Math.min(stepBytes, bytes / 2));
         if (start.hasRemaining() && transport.read(start) < 0) {
             throw new EOFException();
         }
         isReadingAhead = start.hasRemaining();
         boolean hasNewHeader = sender == null && identify(start, start.position());
-        if (isSuspended ? !isReadingAhead : hasNewHeader && mustWait()) {
-            isSuspended = false;
+        if (state == State.SUSPENDED ? !isReadingAhead : hasNewHeader && state == State.QUEUED && !lease.isGranted()) {
             // The header has shown the request's use and its sender's place, or a suspended upload continues.
+            state = State.QUEUED;
             lease = lease.renew(use());
         }
     }
@@ -200,17 +271,19 @@ final class Receive extends Transfer implements Pool.Holder {
         }
     }
 
-    boolean muteIfWaiting() throws ReflectiveOperationException {
-        boolean waits = mustWait() && !isReadingAhead && key.isValid();
-        if (waits) {
-            Members.get(channel, "mute");
-        }
-        return waits;
+    boolean needsMuting() {
+        return mustWait() && !isReadingAhead && key.isValid();
+    }
+
+    void mute() throws ReflectiveOperationException {
+        Members.get(channel, "mute");
     }
 
     @Override
     void inspect() throws ReflectiveOperationException {
+        Object incoming = networkReceive.get();
         boolean isComplete = isComplete();
+        ByteBuffer buffer = (ByteBuffer) Members.first(incoming, "buffer");
         // Most requests are complete after one read, and nothing then asks for their sender.
         if (sender == null && buffer != null && (!isComplete || bytes >= traffic.table.minBytes)) {
             identify(buffer, isComplete ? bytes : buffer.position());
@@ -220,30 +293,37 @@ final class Receive extends Transfer implements Pool.Holder {
             if (!poller.isFetcher && !isRecorded) {
                 traffic.table.add(sender(), bytes, "", System.currentTimeMillis());
             }
-        } else if (lease != null && !isComplete && (isReadingAhead || !(Boolean) Members.get(channel, "isMuted"))) {
-            int ownWaits = lease.isGranted() ? 0 : 1;
-            int position = buffer == null ? activePosition : buffer.position();
-            if (hasStalled(position, PROGRESS_STEPS * stepBytes, STALL_TICKS) && pool.waitingCount() > ownWaits) {
-                disconnect(channel);
-            } else if (buffer != null && kept == null && !poller.isFetcher && isIdle() && pool.waitingCount() > 0) {
-                suspend();
+        } else if (!isComplete) {
+            if (buffer != null && state != State.ALLOCATED) {
+                // A full heap has ended the hook, so Kafka has allocated by itself. It would never unmute this channel again.
+                adopt();
+            }
+            advance();
+            if (lease != null && (isReadingAhead || !(Boolean) Members.get(channel, "isMuted"))) {
+                watchProgress(incoming, buffer);
             }
         }
     }
 
-    private boolean isComplete() {
-        try {
-            return Members.get(channel, "receive") != networkReceive;
-        } catch (ReflectiveOperationException e) {
-            traffic.fail(e);
-            return false;
+    private void watchProgress(Object incoming, ByteBuffer buffer) throws ReflectiveOperationException {
+        int ownWaits = state == State.QUEUED && !lease.isGranted() ? 1 : 0;
+        int position = buffer == null ? activePosition : buffer.position();
+        if (hasStalled(position, PROGRESS_STEPS * stepBytes, STALL_TICKS) && pool.waitingCount() > ownWaits) {
+            disconnect(channel, budget.disconnects, sender());
+        } else if (buffer != null && kept == null && !poller.isFetcher && isIdle(position) && pool.waitingCount() > 0) {
+            suspend(incoming, buffer);
         }
     }
 
+    private boolean isComplete() throws ReflectiveOperationException {
+        Object incoming = networkReceive.get();
+        return incoming == null || Members.get(channel, "receive") != incoming;
+    }
+
     /** A whole poll must follow the idle time, so a peer is not blamed for a pause of this thread. */
-    private boolean isIdle() {
-        if (buffer.position() - activePosition >= stepBytes) {
-            activePosition = buffer.position();
+    private boolean isIdle(int position) {
+        if (position - activePosition >= stepBytes) {
+            activePosition = position;
             activeNs = System.nanoTime();
         }
         boolean hasPolled = wasIdle;
@@ -252,20 +332,19 @@ final class Receive extends Transfer implements Pool.Holder {
     }
 
     /** Returns the buffer until the peer sends again, so that the timeouts of several stalled uploads run at the same time. */
-    private void suspend() throws ReflectiveOperationException {
+    private void suspend(Object incoming, ByteBuffer buffer) throws ReflectiveOperationException {
         int keptBytes = buffer.position() + Math.min(stepBytes, buffer.remaining() / 2);
         kept = pool.trySuspend(this, keptBytes);
         if (kept != null) {
-            MemoryPools.deallocate(networkReceive, channel, buffer, keptBytes);
-            buffer = null;
-            isSuspended = true;
+            DeferredPool.of(incoming, channel).deallocate(incoming, buffer, keptBytes);
+            state = State.SUSPENDED;
             isReadingAhead = true;
             lease.release();
         }
     }
 
     @Override
-    void end() {
+    void end() throws ReflectiveOperationException {
         traffic.receives.remove(id, this);
         if (!poller.transfers.remove(this)) {
             return;

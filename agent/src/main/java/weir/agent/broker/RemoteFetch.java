@@ -2,8 +2,8 @@ package weir.agent.broker;
 
 import java.util.ArrayList;
 import java.util.List;
+import weir.agent.broker.senders.Senders;
 import weir.agent.core.Members;
-import weir.agent.requests.Senders;
 
 /** A Fetch request with remote reads, until its response has been sent or its connection is closed. */
 final class RemoteFetch extends Transfer {
@@ -45,7 +45,7 @@ final class RemoteFetch extends Transfer {
         Object send = Members.first(Members.get(channel, "send"), "send");
         Number position = (Number) Members.first(send, "totalWritten", "remaining");
         if (position != null && hasStalled(position.longValue(), PROGRESS_BYTES, STALL_TICKS) && pool.waitingCount() > 0) {
-            disconnect(channel);
+            disconnect(channel, traffic.budget.disconnects, sender);
         }
     }
 

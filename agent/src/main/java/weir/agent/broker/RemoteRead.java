@@ -2,17 +2,16 @@ package weir.agent.broker;
 
 import java.io.Closeable;
 import java.io.IOException;
-import java.lang.invoke.MethodHandle;
-import java.nio.ByteBuffer;
 import java.util.Queue;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
+import weir.agent.broker.pool.Budget;
+import weir.agent.broker.pool.Pool;
+import weir.agent.broker.senders.Senders;
 import weir.agent.core.Members;
 import weir.agent.core.Text;
-import weir.agent.heap.Budget;
-import weir.agent.heap.Pool;
-import weir.agent.requests.Senders;
+import weir.agent.hook.Refusal;
 
 /**
  * One call of RemoteLogManager.read, which allocates a first batch, and then copies it into a buffer for all records.
@@ -22,6 +21,9 @@ import weir.agent.requests.Senders;
  */
 final class RemoteRead implements Pool.Holder {
     static final String API = "REMOTE_READ";
+    private static final String RESULT = "org.apache.kafka.storage.internals.log.FetchDataInfo";
+    /** It reaches a consumer only if the agent stops before the read ends, and the consumer then fetches again too. */
+    private static final String RETRIABLE = "org.apache.kafka.common.errors.KafkaStorageException";
     private static final int SHORT_BYTES = 1 << 20;
     /** A read waits for this long before it leaves its thread to a queued read. */
     private static final long TURN_NS = TimeUnit.MILLISECONDS.toNanos(100);
@@ -32,6 +34,10 @@ final class RemoteRead implements Pool.Holder {
     private final boolean mayWait;
     /** Null unless the read is running. While it is, only this thread uses the leases. */
     private volatile Thread thread;
+    private ClassLoader kafka;
+    /** The RemoteLogInputStream, until Kafka has found its batch. */
+    private Object stream;
+    private Throwable noMemory;
     private Queue<Runnable> queuedReads;
     private String topic;
     private long offset;
@@ -48,35 +54,40 @@ final class RemoteRead implements Pool.Holder {
         pool = traffic.budget.clients;
     }
 
-    void prepare(Object manager, Object fetchInfo) throws ReflectiveOperationException {
+    void begin(Object manager, Object fetchInfo) throws ReflectiveOperationException {
+        kafka = manager.getClass().getClassLoader();
         Object partition = Members.get(fetchInfo, "fetchInfo");
         wantedBytes = Math.min((Integer) Members.get(fetchInfo, "fetchMaxBytes"), (Integer) Members.get(partition, "maxBytes"));
         offset = (Long) Members.get(partition, "fetchOffset");
         topic = Text.escape(Members.first(Members.first(fetchInfo, "topicPartition", "topicIdPartition"), "topic"));
         queuedReads = ((ThreadPoolExecutor) Members.get(manager, "remoteStorageReaderThreadPool")).getQueue();
-    }
-
-    Object run(Object manager, Object fetchInfo, MethodHandle original) throws Throwable {
         if (isListed()) {
             traffic.table.announce(sender(), wantedBytes, topic, System.currentTimeMillis());
         }
         synchronized (this) {
             thread = Thread.currentThread();
         }
-        boolean hasRecords = false;
-        try {
-            Object result = original.invoke(manager, fetchInfo);
-            hasRecords = spare != null;
-            return result;
-        } catch (NoMemory e) {
-            traffic.budget.emptyReads.incrementAndGet();
-            return original.type().returnType().getMethod("empty", long.class).invoke(null, offset);
-        } finally {
-            finish(hasRecords);
-            if (isListed()) {
-                traffic.table.add(sender(), wantedBytes, topic, System.currentTimeMillis());
-            }
+    }
+
+    /** Returns the failure, or a result without records if the read has lacked memory. The consumer then fetches again. */
+    Object end(Throwable failure) throws ReflectiveOperationException {
+        boolean hasFailedAllocation = failure instanceof OutOfMemoryError && batchBytes > 0 && traffic.budget.isOn();
+        boolean lacksMemory = hasFailedAllocation || failure != null && failure == noMemory;
+        if (lacksMemory && stream != null) {
+            wantedBytes = Math.max(wantedBytes, batchBytes);
+            close();
         }
+        stream = null;
+        finish(failure == null && spare != null);
+        if (isListed()) {
+            traffic.table.add(sender(), wantedBytes, topic, System.currentTimeMillis());
+        }
+        if (!lacksMemory) {
+            return failure;
+        }
+        traffic.budget.failedAllocations.addAndGet(hasFailedAllocation ? 1 : 0);
+        traffic.budget.emptyReads.incrementAndGet();
+        return Class.forName(RESULT, true, kafka).getMethod("empty", long.class).invoke(null, offset);
     }
 
     /** A limit that equals the table's size is not listed, because both are 1 MiB by default. */
@@ -85,27 +96,23 @@ final class RemoteRead implements Pool.Holder {
     }
 
     /** Kafka calls this for each batch up to the one that has the fetch offset, and drops the earlier ones. */
-    ByteBuffer allocateBatch(Object stream, int bytes) {
+    void awaitBatch(Object batchStream, int bytes) throws ReflectiveOperationException {
+        stream = batchStream;
         batchBytes = bytes;
         long neededBytes = (long) bytes + Math.max(bytes, Math.min(wantedBytes, SHORT_BYTES));
-        try {
-            if (bytes > 0 && (least == null || least.bytes() < neededBytes)) {
-                lease(neededBytes);
-            }
-            return allocate(bytes);
-        } catch (NoMemory | OutOfMemoryError e) {
-            wantedBytes = Math.max(wantedBytes, bytes);
-            // Kafka closes the stream only after it has found its batch.
-            close(stream);
-            throw e;
+        if (bytes > 0 && (least == null || least.bytes() < neededBytes) && !tryLease(neededBytes)) {
+            noMemory = Broker.exception(kafka, "weir-agent: the pool has no memory for this read", RETRIABLE);
+            throw new Refusal(noMemory);
         }
     }
 
-    ByteBuffer allocateRecords(int bytes) {
+    /** Returns the size that the buffer for all records may have. */
+    int grantRecords(int bytes) {
         wantedBytes = bytes;
+        // From here on, Kafka closes the stream by itself.
+        stream = null;
         if (least == null) {
-            // The attach had not yet patched the stream when it read the batch.
-            return allocate(bytes);
+            return bytes;
         }
         least.shrinkTo((long) batchBytes + bytes);
         long leasedBytes = least.bytes() - batchBytes;
@@ -114,10 +121,10 @@ final class RemoteRead implements Pool.Holder {
         if (grantedBytes < bytes) {
             traffic.budget.shortenedReads.incrementAndGet();
         }
-        return allocate(grantedBytes);
+        return grantedBytes;
     }
 
-    private void lease(long bytes) {
+    private boolean tryLease(long bytes) {
         release();
         if (mayWait) {
             least = pool.request(this, batchBytes > Budget.SMALL_BYTES ? Pool.Use.LARGE_READ : Pool.Use.SMALL_READ, bytes);
@@ -128,32 +135,18 @@ final class RemoteRead implements Pool.Holder {
         } else {
             least = pool.takeSpare(this, bytes);
         }
-        if (!least.isGranted() || least.bytes() < bytes) {
-            throw new NoMemory();
-        }
+        return least.isGranted() && least.bytes() >= bytes;
     }
 
     private boolean isWorthWaiting(long waitedNs) {
         return (fetch == null || !fetch.isOver()) && !thread.isInterrupted() && (waitedNs < TURN_NS || queuedReads.isEmpty());
     }
 
-    private ByteBuffer allocate(int bytes) {
+    /** Kafka closes the stream only after it has found its batch. */
+    private void close() throws ReflectiveOperationException {
+        Closeable input = (Closeable) Members.get(stream, "inputStream");
         try {
-            return ByteBuffer.allocate(bytes);
-        } catch (OutOfMemoryError e) {
-            if (!traffic.budget.isOn()) {
-                throw e;
-            }
-            traffic.budget.failedAllocations.incrementAndGet();
-            throw new NoMemory();
-        }
-    }
-
-    private void close(Object stream) {
-        try {
-            ((Closeable) Members.get(stream, "inputStream")).close();
-        } catch (ReflectiveOperationException e) {
-            traffic.fail(e);
+            input.close();
         } catch (IOException | RuntimeException e) {
             // Kafka does not fail a read for this either.
         }
@@ -163,6 +156,8 @@ final class RemoteRead implements Pool.Holder {
         thread = null;
         if (hasRecords && fetch != null && !fetch.isOver()) {
             least.shrinkTo(least.bytes() - batchBytes);
+            least.markAllocated();
+            spare.markAllocated();
             if (mayWait) {
                 least.endTurn();
             }
@@ -202,14 +197,5 @@ final class RemoteRead implements Pool.Holder {
     @Override
     public void wake() {
         LockSupport.unpark(thread);
-    }
-
-    /** Ends a read without records and without an error, so that the consumer fetches again. */
-    private static final class NoMemory extends RuntimeException {
-        private static final long serialVersionUID = 1;
-
-        NoMemory() {
-            super(null, null, false, false);
-        }
     }
 }

@@ -2,9 +2,10 @@ package weir.agent.broker;
 
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.locks.LockSupport;
-import weir.agent.heap.Budget;
-import weir.agent.heap.Pool;
-import weir.agent.requests.Senders;
+import weir.agent.broker.pool.Budget;
+import weir.agent.broker.pool.Pool;
+import weir.agent.broker.senders.Senders;
+import weir.agent.hook.Refusal;
 
 /** A search by timestamp in a remote segment, which holds one whole batch at a time. At worst, it waits for the other searches. */
 final class RemoteSearch implements Pool.Holder {
@@ -24,7 +25,7 @@ final class RemoteSearch implements Pool.Holder {
             lease = pool.request(this, Pool.Use.SEARCH, bytes);
             while (!lease.isGranted()) {
                 if (thread.isInterrupted()) {
-                    throw new CancellationException("the search was interrupted while it waited for weir-agent's pool");
+                    throw new Refusal(new CancellationException("the search was interrupted while it waited for weir-agent's pool"));
                 }
                 LockSupport.park(pool);
             }

@@ -1,17 +1,17 @@
 package weir.agent.broker;
 
 import java.util.List;
+import weir.agent.broker.senders.Table;
 import weir.agent.core.Options;
 import weir.agent.core.Part;
-import weir.agent.requests.Table;
 
 /** Turns the table of large requests on and off, and writes its log line. */
 public final class RequestsPart extends Part {
-    private final Hooks hooks;
+    private final SharedTraffic traffic;
 
-    public RequestsPart(Hooks hooks) {
+    public RequestsPart(SharedTraffic traffic) {
         super("requests");
-        this.hooks = hooks;
+        this.traffic = traffic;
     }
 
     public List<String> rows() {
@@ -19,40 +19,48 @@ public final class RequestsPart extends Part {
     }
 
     private Table table() {
-        return hooks.traffic().table;
+        return traffic.get().table;
     }
 
     @Override
-    protected String start(Options options) throws Exception {
-        if (options.requestBytes() == 0) {
-            stop();
-            return "off";
-        }
+    protected boolean isWanted(Options options) {
+        return options.requestBytes() > 0;
+    }
+
+    @Override
+    protected void start(Options options) throws Exception {
         if (table().minBytes != options.requestBytes()) {
-            hooks.traffic().table = new Table(options.requestBytes());
+            traffic.get().table = new Table(options.requestBytes());
         }
-        hooks.acquire(this);
-        return "from " + options.requestBytes() + " bytes";
+        traffic.acquire(this);
     }
 
     @Override
     protected void stop() throws Exception {
-        hooks.traffic().table = Table.OFF;
-        hooks.release(this);
+        traffic.get().table = Table.OFF;
+        traffic.release(this);
     }
 
     @Override
-    protected void tick() {
-        if (table() != Table.OFF) {
-            hooks.tick(this);
-            hooks.warn(table().takeLogLine(System.nanoTime()));
-        }
+    protected String state() {
+        return "from " + table().minBytes + " bytes";
+    }
+
+    @Override
+    protected void check() {
+        traffic.check();
+    }
+
+    @Override
+    protected void tick() throws ReflectiveOperationException {
+        traffic.tick(this);
+        traffic.broker.warn(table().takeLogLine(System.nanoTime()));
     }
 
     @Override
     protected void describe(List<String> lines) {
-        if (table() != Table.OFF) {
-            hooks.describe(lines);
+        if (isOn()) {
+            traffic.broker.describe(lines);
         }
         rows().forEach(row -> lines.add("  request " + row));
     }

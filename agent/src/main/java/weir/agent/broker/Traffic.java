@@ -1,233 +1,159 @@
 package weir.agent.broker;
 
 import java.io.IOException;
-import java.lang.invoke.MethodHandle;
-import java.nio.ByteBuffer;
 import java.nio.channels.ReadableByteChannel;
 import java.nio.channels.SelectionKey;
-import java.util.Arrays;
-import java.util.Collections;
 import java.util.Map;
-import java.util.WeakHashMap;
 import java.util.concurrent.ConcurrentHashMap;
-import weir.agent.Probe;
+import weir.agent.broker.pool.Budget;
+import weir.agent.broker.senders.Senders;
+import weir.agent.broker.senders.Table;
 import weir.agent.core.Members;
-import weir.agent.heap.Budget;
-import weir.agent.requests.Senders;
-import weir.agent.requests.Table;
+import weir.agent.hook.Handler;
+import weir.agent.hook.Hook;
+import weir.agent.hook.Refusal;
 
-/** Follows a broker's large buffers from thread to thread. It runs on Kafka's threads, and leaves its own failures to the agent's. */
-final class Traffic extends Probe {
+/** Follows a broker's requests from thread to thread, and passes the hooks of remote reads on. It runs on Kafka's threads. */
+final class Traffic implements Handler {
     final Budget budget = new Budget();
     /** The key is the connection id of a request, or the thread of a replica fetcher. */
     final Map<Object, Receive> receives = new ConcurrentHashMap<>();
     volatile Table table = Table.OFF;
-    /** The first failure, for which the agent's thread stops the parts. */
-    volatile Throwable failure;
     /** Seconds in which the JVM has run. A pause of the garbage collector counts as at most one. */
     volatile long ticks;
     private final Map<Thread, Poller> pollers = new ConcurrentHashMap<>();
-    /** The key is the RemoteLogReader, which never runs if its task is cancelled or rejected. */
-    private final Map<Object, RemoteRead> submitted = Collections.synchronizedMap(new WeakHashMap<>());
     /** A ThreadLocal would keep a request's buffer alive after a detach. */
     private final Map<Thread, Handling> handlers = new ConcurrentHashMap<>();
-    private final ThreadLocal<RemoteRead> currentRead = new ThreadLocal<>();
-    private final ThreadLocal<RemoteSearch> currentSearch = new ThreadLocal<>();
+    private final RemoteReads remote = new RemoteReads(this);
 
-    void tick() {
+    void tick() throws ReflectiveOperationException {
         ticks++;
-        pollers.forEach((thread, poller) -> {
-            if (thread.isAlive()) {
-                poller.transfers.forEach(Transfer::wake);
-            } else {
-                poller.transfers.forEach(Transfer::end);
-                pollers.remove(thread);
+        for (Map.Entry<Thread, Poller> poller : pollers.entrySet()) {
+            boolean isAlive = poller.getKey().isAlive();
+            for (Transfer transfer : poller.getValue().transfers) {
+                if (isAlive) {
+                    transfer.wake();
+                } else {
+                    transfer.end();
+                }
             }
-        });
-    }
-
-    void fail(Throwable error) {
-        // A full heap says nothing about the release.
-        if (failure == null && !(error instanceof VirtualMachineError || error.getCause() instanceof VirtualMachineError)) {
-            failure = error;
-        }
-    }
-
-    @Override
-    public void polling(Object selector) {
-        try {
-            Poller poller = pollers.get(Thread.currentThread());
-            if (poller == null) {
-                poller = new Poller(this, selector);
-                pollers.put(Thread.currentThread(), poller);
-                poller.adoptReceives();
+            if (!isAlive) {
+                pollers.remove(poller.getKey());
             }
-            poller.inspect();
-        } catch (Throwable e) {
-            fail(e);
         }
     }
 
     @Override
-    public boolean muteWaiting() {
-        try {
-            Poller poller = pollers.get(Thread.currentThread());
-            return poller != null && poller.muteWaiting();
-        } catch (Throwable e) {
-            fail(e);
-            // The selector unmutes its channels again in the next poll.
-            return true;
+    public Object handle(Hook hook, Object value, long number, Object self, Object argument) throws ReflectiveOperationException {
+        switch (hook) {
+            case SELECTOR_POLL:
+                poll(self);
+                return value;
+            case SELECTOR_UNMUTED:
+                Poller poller = pollers.get(Thread.currentThread());
+                if (poller != null) {
+                    poller.muteWaiting(self);
+                }
+                return value;
+            case RECEIVE:
+                receive(self, argument, (int) number);
+                return value;
+            case HANDLE:
+                begin(self, argument);
+                return value;
+            case HANDLE_END:
+                Handling handling = handlers.remove(Thread.currentThread());
+                end(handling == null ? null : handling.receive);
+                return value;
+            case APPENDED:
+                appended(self);
+                return value;
+            case REPLICATED:
+                end(receives.get(Thread.currentThread()));
+                return value;
+            default:
+                return remote.handle(hook, value, (int) number, self, argument);
         }
     }
 
-    @Override
-    public Object poolFor(Object networkReceive, Object transport, Object pool, int bytes) throws IOException {
+    private void poll(Object selector) throws ReflectiveOperationException {
+        Poller poller = pollers.get(Thread.currentThread());
+        if (poller == null) {
+            poller = new Poller(this, selector);
+            pollers.put(Thread.currentThread(), poller);
+            poller.adoptReceives();
+        }
+        poller.inspect();
+    }
+
+    private void receive(Object networkReceive, Object transport, int bytes) throws ReflectiveOperationException {
         Poller poller = bytes > Budget.FREE_BYTES || bytes >= table.minBytes ? pollers.get(Thread.currentThread()) : null;
         if (poller == null || !poller.isBroker() || !poller.isCharged(bytes) && bytes < table.minBytes) {
-            return pool;
+            return;
         }
+        Object channel = ((SelectionKey) Members.get(transport, "selectionKey")).attachment();
         try {
-            Object channel = ((SelectionKey) Members.get(transport, "selectionKey")).attachment();
             // An authenticator has receives of its own, for which Kafka does not mute the channel.
-            if (Members.get(channel, "receive") != networkReceive) {
-                return pool;
+            if (Members.get(channel, "receive") == networkReceive) {
+                poller.receive(channel, networkReceive, bytes).admit((ReadableByteChannel) transport);
             }
-            ByteBuffer buffer = poller.receive(channel, networkReceive, bytes).tryAllocate((ReadableByteChannel) transport);
-            return MemoryPools.returning(networkReceive, buffer);
-        } catch (ReflectiveOperationException | UnsupportedOperationException | ClassCastException e) {
-            fail(e);
-            // The first bytes may have been read, so this connection cannot continue.
-            throw new IOException("weir-agent does not recognize this connection", e);
+        } catch (IOException e) {
+            throw new Refusal(e);
         }
     }
 
-    @Override
-    public void handling(Object apis, Object request) {
-        try {
-            Object context = Members.get(request, "context");
-            Receive receive = receives.isEmpty() ? null : receives.get(Members.get(context, "connectionId"));
-            Handling handling = new Handling(apis, request);
-            handlers.put(Thread.currentThread(), handling);
-            Object body = Members.get(request, "bodyAndSize");
-            int bytes = (Integer) Members.get(body, "size");
-            if (receive != null) {
-                bytes = receive.bytes;
-                receive.isRecorded = true;
-                // A transactional batch outlives its handler while the coordinator verifies it, so it is charged until its response.
-                boolean isTransactional = Members.first(Members.get(body, "request"), "transactionalId") != null;
-                handling.receive = isTransactional ? null : receive;
-            }
-            if (bytes >= table.minBytes) {
-                String sender = Senders.of(Members.get(Members.get(context, "header"), "apiKey"), context);
-                table.add(sender, bytes, Senders.topics(apis, Members.get(body, "request")), System.currentTimeMillis());
-            }
-        } catch (Throwable e) {
-            fail(e);
+    private void begin(Object apis, Object request) throws ReflectiveOperationException {
+        Object context = Members.get(request, "context");
+        Receive receive = receives.isEmpty() ? null : receives.get(Members.get(context, "connectionId"));
+        Handling handling = new Handling(apis, request);
+        handlers.put(Thread.currentThread(), handling);
+        Object body = Members.get(request, "bodyAndSize");
+        int bytes = (Integer) Members.get(body, "size");
+        if (receive != null) {
+            bytes = receive.bytes;
+            receive.isRecorded = true;
+            // A transactional batch outlives its handler while the coordinator verifies it.
+            boolean isTransactional = Members.first(Members.get(body, "request"), "transactionalId") != null;
+            handling.receive = isTransactional ? null : receive;
+            receive.unappended = isTransactional ? context : null;
+        }
+        if (bytes >= table.minBytes) {
+            String sender = Senders.of(Members.get(Members.get(context, "header"), "apiKey"), context);
+            table.add(sender, bytes, Senders.topics(apis, Members.get(body, "request")), System.currentTimeMillis());
         }
     }
 
-    @Override
-    public void handled() {
-        try {
-            Handling handling = handlers.remove(Thread.currentThread());
-            if (handling != null) {
-                end(handling.receive);
-            }
-        } catch (Throwable e) {
-            fail(e);
+    private void appended(Object replicaManager) throws ReflectiveOperationException {
+        if (receives.isEmpty()) {
+            return;
         }
+        Handling handling = handlers.get(Thread.currentThread());
+        Object request = handling != null ? handling.request : Broker.handledRequest(replicaManager.getClass().getClassLoader());
+        Object context = Members.first(request, "context");
+        Receive receive = context == null ? null : receives.get(Members.get(context, "connectionId"));
+        // The response may have been sent, and the connection's next request may have begun.
+        end(receive != null && receive.unappended == context ? receive : null);
     }
 
-    @Override
-    public void replicated() {
-        try {
-            end(receives.get(Thread.currentThread()));
-        } catch (Throwable e) {
-            fail(e);
-        }
-    }
-
-    private static void end(Receive receive) {
+    private static void end(Receive receive) throws ReflectiveOperationException {
         if (receive != null) {
             receive.end();
         }
     }
 
-    @Override
-    public void submitting(Object reader) {
-        try {
-            Handling handling = handlers.get(Thread.currentThread());
-            if (handling == null || isForShareGroup() || submitted.containsKey(reader)) {
-                return;
-            }
-            if (handling.fetch == null) {
-                Object request = handling.request;
-                Map<?, ?> processors = (Map<?, ?>) Members.get(Members.get(handling.apis, "requestChannel"), "processors");
-                Object thread = Members.first(processors.get(Members.get(request, "processor")), "thread");
-                Poller poller = thread == null ? null : pollers.get(thread);
-                if (poller == null) {
-                    return;
-                }
-                handling.fetch = new RemoteFetch(poller, Members.get(request, "context"));
+    /** The Fetch request that this thread handles, or null if there is none or its network thread is unknown. */
+    RemoteFetch handledFetch() throws ReflectiveOperationException {
+        Handling handling = handlers.get(Thread.currentThread());
+        if (handling != null && handling.fetch == null) {
+            Map<?, ?> processors = (Map<?, ?>) Members.get(Members.get(handling.apis, "requestChannel"), "processors");
+            Object thread = Members.first(processors.get(Members.get(handling.request, "processor")), "thread");
+            Poller poller = thread == null ? null : pollers.get(thread);
+            if (poller != null) {
+                handling.fetch = new RemoteFetch(poller, Members.get(handling.request, "context"));
                 poller.transfers.add(handling.fetch);
             }
-            submitted.put(reader, handling.fetch.addRead());
-        } catch (Throwable e) {
-            fail(e);
         }
-    }
-
-    /** Any client's request can start the remote read of a waiting share fetch, so that read has no known sender. */
-    private static boolean isForShareGroup() {
-        return Arrays.stream(new Throwable().getStackTrace()).anyMatch(frame -> frame.getClassName().contains(".server.share."));
-    }
-
-    @Override
-    public Object read(Object reader, Object manager, Object fetchInfo, MethodHandle original) throws Throwable {
-        RemoteRead known = submitted.remove(reader);
-        RemoteRead read = known != null ? known : new RemoteRead(this, null, true);
-        try {
-            read.prepare(manager, fetchInfo);
-        } catch (ReflectiveOperationException | RuntimeException e) {
-            fail(e);
-            return super.read(reader, manager, fetchInfo, original);
-        }
-        try {
-            currentRead.set(read);
-            return read.run(manager, fetchInfo, original);
-        } finally {
-            currentRead.remove();
-        }
-    }
-
-    @Override
-    public void searching() {
-        currentSearch.set(new RemoteSearch(budget.clients));
-    }
-
-    @Override
-    public void searched() {
-        RemoteSearch search = currentSearch.get();
-        if (search != null) {
-            currentSearch.remove();
-            search.end();
-        }
-    }
-
-    @Override
-    public ByteBuffer allocateBatch(Object stream, int bytes) {
-        RemoteSearch search = currentSearch.get();
-        if (search != null) {
-            search.awaitBatch(bytes);
-        }
-        RemoteRead read = currentRead.get();
-        return read == null ? super.allocateBatch(stream, bytes) : read.allocateBatch(stream, bytes);
-    }
-
-    @Override
-    public ByteBuffer allocateRecords(int bytes) {
-        RemoteRead read = currentRead.get();
-        return read == null ? super.allocateRecords(bytes) : read.allocateRecords(bytes);
+        return handling == null ? null : handling.fetch;
     }
 
     /** A handler's current request. */

@@ -3,8 +3,9 @@ package weir.agent.broker;
 import java.io.IOException;
 import java.nio.channels.SelectionKey;
 import java.nio.channels.SocketChannel;
+import weir.agent.broker.pool.Pool;
+import weir.agent.broker.pool.Warning;
 import weir.agent.core.Members;
-import weir.agent.heap.Pool;
 
 /**
  * Memory that a connection holds while it receives or sends.
@@ -34,7 +35,7 @@ abstract class Transfer {
     abstract void inspect() throws ReflectiveOperationException;
 
     /** Releases the memory. Any thread may call it, also repeatedly. */
-    abstract void end();
+    abstract void end() throws ReflectiveOperationException;
 
     /** Ends a long poll of the channel's thread, if the transfer needs that. */
     void wake() {}
@@ -56,9 +57,9 @@ abstract class Transfer {
     }
 
     /** Kafka's next read or write fails, and Kafka closes the channel as it does for any lost connection. */
-    final void disconnect(Object channel) throws ReflectiveOperationException {
+    final void disconnect(Object channel, Warning reason, String details) throws ReflectiveOperationException {
         isDisconnected = true;
-        traffic.budget.disconnects.record(sender());
+        reason.record(details);
         try {
             ((SocketChannel) ((SelectionKey) Members.get(channel, "selectionKey")).channel()).shutdownInput().shutdownOutput();
         } catch (IOException e) {

@@ -22,7 +22,7 @@ public final class Main {
         "       java -javaagent:weir-agent.jar[=OPTIONS] ...    start a JVM with the agent",
         "",
         "OPTIONS, separated by commas:",
-        "  memory=SIZE|auto|off   bound a broker, or an application's consumers and producers; auto is a quarter of the heap",
+        "  memory=SIZE|auto|off   bound a broker, or an application's consumers and producers; auto follows the heap",
         "  window=SIZE|off        the most heap bytes in one system call (default up to " + (new Options("").windowBytes() >> 20) + "MiB)",
         "  requests=SIZE|off      record a broker's requests and remote reads from this size (default 1MiB)",
         "  heap=SIZE|off          limit only a broker's requests and remote reads (default: the value of memory)",

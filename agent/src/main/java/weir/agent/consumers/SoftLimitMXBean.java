@@ -1,6 +1,9 @@
 package weir.agent.consumers;
 
-/** The MBean {@code weir:type=SoftLimit}: the limit that the option memory or {@code -Dweir.memory} sets for Kafka's own consumers. */
+/**
+ * The MBean {@code weir:type=SoftLimit}: the limit that the option memory or {@code -Dweir.memory} sets for Kafka's own consumers.
+ * Programs name this interface in their proxies, so it keeps its package.
+ */
 public interface SoftLimitMXBean {
     /** Always "soft": the consumers can exceed the limit. */
     String getKind();

@@ -7,13 +7,13 @@ import java.util.function.Supplier;
 import javax.management.JMException;
 import javax.management.ObjectName;
 import weir.agent.MemoryProbe;
+import weir.agent.application.consumers.SoftLimitPart;
+import weir.agent.application.memory.GuardPart;
+import weir.agent.application.memory.MemoryPart;
+import weir.agent.application.producers.ProducersPart;
 import weir.agent.broker.HeapPart;
 import weir.agent.broker.RequestsPart;
-import weir.agent.consumers.SoftLimitPart;
-import weir.agent.memory.GuardPart;
-import weir.agent.memory.MemoryPart;
-import weir.agent.producers.ProducersPart;
-import weir.agent.window.WindowPart;
+import weir.agent.jdk.window.WindowPart;
 
 /** Shows the parts' figures through JMX. */
 final class Bean implements AgentMXBean {
@@ -127,7 +127,7 @@ final class Bean implements AgentMXBean {
 
     @Override
     public long getForcedCollectionMs() {
-        return guard.collectionMs();
+        return guard.collectionMs() + heap.budget().collections.totalMs();
     }
 
     @Override

@@ -6,49 +6,54 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.Optional;
 import java.util.function.Consumer;
+import java.util.stream.Collectors;
 import javax.management.MBeanServerFactory;
+import weir.agent.application.WrongPortPart;
+import weir.agent.application.consumers.SoftLimitPart;
+import weir.agent.application.memory.GuardPart;
+import weir.agent.application.memory.Limit;
+import weir.agent.application.memory.MemoryPart;
+import weir.agent.application.producers.ProducersPart;
+import weir.agent.broker.Broker;
 import weir.agent.broker.HeapPart;
-import weir.agent.broker.Hooks;
 import weir.agent.broker.RequestsPart;
-import weir.agent.clients.WrongPortPart;
-import weir.agent.consumers.SoftLimitPart;
-import weir.agent.memory.GuardPart;
-import weir.agent.memory.Limit;
-import weir.agent.memory.MemoryPart;
-import weir.agent.producers.ProducersPart;
-import weir.agent.sizes.SizesPart;
-import weir.agent.window.WindowPart;
+import weir.agent.broker.SharedTraffic;
+import weir.agent.broker.sizes.SizesPart;
+import weir.agent.jdk.window.WindowPart;
 
 /** Starts and stops the parts, for the JVM's flag and for each attach or detach. */
 public final class Controller implements Consumer<String> {
+    private final Broker broker;
     private final WindowPart window;
     private final RequestsPart requests;
     private final HeapPart heap;
-    private final SizesPart sizes;
-    private final Limit limit = new Limit();
     private final SoftLimitPart consumers;
     private final ProducersPart producers;
     private final GuardPart guard;
-    private final WrongPortPart wrongPort;
-    private final List<Part> parts;
-    private Options options;
-    private volatile String optionsFailure;
+    /** All parts but the window. What they do depends on whether a broker runs. */
+    private final List<Part> kafkaParts;
+    private final List<Part> parts = new ArrayList<>();
     /** Null while the agent is detached. */
-    private volatile Thread ticker;
+    private volatile Options options;
+    private volatile String optionsFailure;
+    private boolean hasSeenBroker;
     private boolean beanPending;
     private Bean bean;
 
     public Controller(Instrumentation jvm) {
+        broker = new Broker(jvm);
         window = new WindowPart(jvm);
-        Hooks broker = new Hooks(jvm);
-        requests = new RequestsPart(broker);
-        heap = new HeapPart(broker);
-        sizes = new SizesPart(jvm, () -> heap.budget().headroom, broker::warn);
+        SharedTraffic traffic = new SharedTraffic(jvm, broker);
+        requests = new RequestsPart(traffic);
+        heap = new HeapPart(traffic);
+        Limit limit = new Limit();
         consumers = new SoftLimitPart(jvm, limit);
         producers = new ProducersPart(jvm, limit);
         guard = new GuardPart(limit, producers::dropCaches);
-        wrongPort = new WrongPortPart(jvm);
-        parts = Arrays.asList(window, requests, heap, sizes, new MemoryPart(limit), consumers, producers, guard, wrongPort);
+        kafkaParts = Arrays.asList(requests, heap, new SizesPart(jvm, broker, heap::budget),
+            new MemoryPart(limit, broker::runs, () -> heap.budget().limitBytes()), consumers, producers, guard, new WrongPortPart(jvm));
+        parts.add(window);
+        parts.addAll(kafkaParts);
         try {
             StatusProperty.publish(jvm, this::status);
         } catch (Exception | LinkageError e) {
@@ -56,7 +61,10 @@ public final class Controller implements Consumer<String> {
         }
     }
 
-    /** Takes "detach" or options. An attach without options keeps those of a running agent. */
+    /**
+     * Takes "detach" or options. An attach without options keeps those of a running agent. Every attach starts the failed parts again,
+     * frees cached buffers, and reads -Dweir.memory again.
+     */
     @Override
     public synchronized void accept(String text) {
         optionsFailure = null;
@@ -64,53 +72,48 @@ public final class Controller implements Consumer<String> {
             detach();
             return;
         }
-        boolean hasNewOptions = ticker == null || !text.isEmpty();
+        supervise();
+        boolean wasDetached = options == null;
         try {
-            long memoryBytes = ticker == null ? 0 : options.memoryBytes();
-            options = hasNewOptions ? new Options(text, heap.budget().limitBytes(), memoryBytes) : options;
+            options = wasDetached || !text.isEmpty() ? new Options(text, options) : options;
         } catch (IllegalArgumentException e) {
-            optionsFailure = "options: failed, and changes nothing: " + e.getMessage();
+            optionsFailure = "options: " + Part.FAILED + e.getMessage();
             System.err.println("weir-agent: " + optionsFailure);
             return;
         }
-        List<Part> starting = new ArrayList<>();
-        for (Part part : parts) {
-            // Parts take new options while they run. Every attach also frees cached buffers, and reads -Dweir.memory again.
-            if (ticker == null || part.hasFailed() || part == window || part == sizes || part == consumers
-                    || hasNewOptions && part != wrongPort) {
-                starting.add(part);
-            }
-        }
-        Part.runAll(starting, part -> part.tryStart(options));
-        if (ticker == null) {
+        if (wasDetached) {
             beanPending = true;
-            ticker = new Thread(this::tickUntilDetached, "weir-agent");
-            ticker.setDaemon(true);
-            ticker.start();
+            AgentThread.begin(this::supervise, this::tick);
+            broker.watch();
         }
+        hasSeenBroker = broker.runs();
+        Part.startAll(parts, options);
     }
 
     private void detach() {
-        ticker = null;
-        notifyAll();
+        options = null;
+        AgentThread.end();
         parts.forEach(Part::turnOff);
+        broker.forget();
         if (bean != null) {
             bean.unregister();
             bean = null;
         }
     }
 
-    private synchronized void tickUntilDetached() {
-        while (ticker == Thread.currentThread()) {
-            try {
-                wait(1000);
-                if (ticker == Thread.currentThread()) {
-                    Part.runAll(parts, Part::tryTick);
-                    registerBean();
-                }
-            } catch (Throwable e) {
-                // An interrupt or a full heap must not reach the application's handler of uncaught exceptions.
-            }
+    /** Stops the parts that have had a fault, and starts the others again once a broker has begun to run. */
+    private synchronized void supervise() {
+        Part.runWhileOn(parts, Part::check);
+        if (options != null && broker.runs() && !hasSeenBroker) {
+            hasSeenBroker = true;
+            Part.startAll(kafkaParts.stream().filter(part -> !part.hasFailed()).collect(Collectors.toList()), options);
+        }
+    }
+
+    private synchronized void tick() {
+        if (options != null) {
+            Part.runWhileOn(parts, Part::tick);
+            registerBean();
         }
     }
 
@@ -129,7 +132,7 @@ public final class Controller implements Consumer<String> {
 
     private String status() {
         List<String> lines = new ArrayList<>();
-        lines.add("weir-agent " + Controller.class.getPackage().getImplementationVersion() + (ticker == null ? " detached" : " attached"));
+        lines.add("weir-agent " + Controller.class.getPackage().getImplementationVersion() + (options == null ? " detached" : " attached"));
         Optional.ofNullable(optionsFailure).ifPresent(lines::add);
         parts.forEach(part -> part.addStatus(lines));
         lines.subList(lines.indexOf(Part.NO_BROKER) + 1, lines.size()).removeIf(Part.NO_BROKER::equals);

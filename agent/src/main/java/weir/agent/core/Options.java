@@ -16,16 +16,22 @@ public final class Options {
     private int requestBytes = 1 << 20;
     private long heapBytes;
     private long memoryBytes;
+    private boolean isHeapAuto;
+    private boolean isMemoryAuto;
 
     /** Throws an IllegalArgumentException that names the wrong option. */
     public Options(String text) {
-        this(text, 0, 0);
+        this(text, null);
     }
 
-    /** A running limit stays unless the text names it, because the JVM may fail without it. */
-    Options(String text, long runningHeapBytes, long runningMemoryBytes) {
-        heapBytes = runningHeapBytes;
-        memoryBytes = runningMemoryBytes;
+    /** A limit of the running options, which may be null, stays unless the text names it, because the JVM may fail without it. */
+    Options(String text, Options running) {
+        if (running != null) {
+            heapBytes = running.heapBytes;
+            isHeapAuto = running.isHeapAuto;
+            memoryBytes = running.memoryBytes;
+            isMemoryAuto = running.isMemoryAuto;
+        }
         boolean setsHeap = false;
         for (String option : text.isEmpty() ? new String[0] : text.split(",", -1)) {
             if (option.startsWith("window=")) {
@@ -35,9 +41,12 @@ public final class Options {
                 requestBytes = (int) size(option, 1 << 10, 1 << 30);
             } else if (option.startsWith("heap=")) {
                 setsHeap = true;
+                isHeapAuto = false;
                 heapBytes = size(option, 1 << 20, MAX_LIMIT_BYTES);
             } else if (option.startsWith("memory=")) {
-                memoryBytes = option.equals("memory=auto") ? autoBytes() : size(option, MIN_MEMORY_BYTES, MAX_LIMIT_BYTES);
+                isMemoryAuto = option.equals("memory=auto");
+                isHeapAuto = isMemoryAuto && !setsHeap;
+                memoryBytes = isMemoryAuto ? autoBytes() : size(option, MIN_MEMORY_BYTES, MAX_LIMIT_BYTES);
                 heapBytes = setsHeap ? heapBytes : memoryBytes;
             } else {
                 throw new IllegalArgumentException(
@@ -64,6 +73,15 @@ public final class Options {
     /** The limit on a broker's large requests and remote reads, or 0 for none. */
     public long heapBytes() {
         return heapBytes;
+    }
+
+    /** Whether a broker's limit follows its free heap. {@link #heapBytes} then applies only until a broker runs. */
+    public boolean isHeapAuto() {
+        return isHeapAuto;
+    }
+
+    public boolean isMemoryAuto() {
+        return isMemoryAuto;
     }
 
     /** The limit that an application's consumers and producers share, or 0 for none. It also sets {@link #heapBytes}. */

@@ -3,110 +3,114 @@ package weir.agent.core;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.function.Predicate;
+import weir.agent.hook.Boundary;
 
-/** A feature of the agent that starts, fails and stops without the others. */
+/** What one line of the status stands for. A part starts, fails and stops without the others. */
 public abstract class Part {
     /** The status has this line only below the first part that adds it. */
     public static final String NO_BROKER = "  no Kafka broker runs in this JVM";
+    protected static final String FAILED = "failed, and changes nothing: ";
 
     private final String name;
-    private volatile String state = "off";
+    private volatile boolean isOn;
+    /** The state after a failure, until the next start or a detach. */
+    private volatile String failure;
+
+    /** What the controller does to a part. */
+    interface Step {
+        void run(Part part) throws Exception;
+    }
 
     protected Part(String name) {
         this.name = name;
     }
 
-    /** Returns the state for the status. If it throws, {@link #stop} follows. */
-    protected abstract String start(Options options) throws Exception;
+    /** Whether these options turn the part on. */
+    protected abstract boolean isWanted(Options options);
+
+    /** Starts the part, or gives it new options while it runs. If it throws, {@link #stop} follows. */
+    protected abstract void start(Options options) throws Exception;
 
     /** Restores the classes. It may be called in any state. */
     protected abstract void stop() throws Exception;
 
-    /** Runs once a second on the agent's thread. If it throws, the part is stopped. */
-    protected abstract void tick() throws Exception;
+    /** The state of the running part, for the status. */
+    protected abstract String state();
 
-    /** Adds the lines that follow the part's state in the status. */
-    protected abstract void describe(List<String> lines) throws Exception;
+    /** Throws if the running part has had a fault. It runs on the agent's thread, whenever that wakes. */
+    protected void check() {}
 
-    /** A full heap or stack says nothing about Kafka's release, so it is no reason to stop a part. */
-    public static boolean isExhaustion(Throwable error) {
-        return error instanceof VirtualMachineError || error.getCause() instanceof VirtualMachineError;
+    /** Runs once a second on the agent's thread, while the part is on. If it throws, the part is stopped. */
+    protected void tick() throws Exception {}
+
+    /** Adds the lines that follow the part's state in the status. It is also called while the part is off. */
+    protected void describe(List<String> lines) throws Exception {}
+
+    protected final boolean isOn() {
+        return isOn;
     }
 
-    /** The step returns false if the part has failed. Parts that fail for the same reason share one line. */
-    static void runAll(List<Part> parts, Predicate<Part> step) {
-        Map<String, String> namesByState = new LinkedHashMap<>();
+    protected final void print(String line) {
+        print(name, line);
+    }
+
+    static void startAll(List<Part> parts, Options options) {
+        runAll(parts, true, part -> {
+            part.failure = null;
+            if (part.isWanted(options)) {
+                part.start(options);
+                part.isOn = true;
+            } else {
+                part.turnOff();
+            }
+        });
+    }
+
+    /** A step is omitted for a part that is off, and is simply repeated later if the heap is full. */
+    static void runWhileOn(List<Part> parts, Step step) {
+        runAll(parts, false, step);
+    }
+
+    /** Stops each part that fails. Parts that fail for the same reason share one line. */
+    private static void runAll(List<Part> parts, boolean isStart, Step step) {
+        Map<String, String> namesByFailure = new LinkedHashMap<>();
         for (Part part : parts) {
-            if (!step.test(part)) {
-                namesByState.merge(part.state, part.name, (names, next) -> names + ", " + next);
+            try {
+                if (isStart || part.isOn) {
+                    step.run(part);
+                }
+            } catch (Throwable e) {
+                if (isStart || !Boundary.isExhaustion(e)) {
+                    part.turnOff();
+                    part.failure = part.failure != null ? part.failure : FAILED + Text.reason(e);
+                    namesByFailure.merge(part.failure, part.name, (names, next) -> names + ", " + next);
+                }
             }
         }
-        namesByState.forEach((failure, names) -> print(names, failure));
-    }
-
-    final boolean tryStart(Options options) {
-        try {
-            state = "off";
-            String started = start(options);
-            if (!hasFailed()) {
-                state = started;
-            }
-        } catch (Throwable e) {
-            fail(e);
-            return false;
-        }
-        return true;
+        namesByFailure.forEach((failure, names) -> print(names, failure));
     }
 
     final void turnOff() {
+        isOn = false;
+        failure = null;
         try {
             stop();
-            state = "off";
         } catch (Throwable e) {
-            state = "failed: cannot restore the classes: " + Text.reason(e);
+            failure = "failed: cannot restore the classes: " + Text.reason(e);
         }
-    }
-
-    final boolean tryTick() {
-        try {
-            tick();
-        } catch (Throwable e) {
-            if (!isExhaustion(e)) {
-                fail(e);
-                return false;
-            }
-        }
-        return true;
     }
 
     final boolean hasFailed() {
-        return state.startsWith("failed");
+        return failure != null;
     }
 
     final void addStatus(List<String> lines) {
-        lines.add(name + ": " + state);
+        String failed = failure;
+        lines.add(name + ": " + (failed != null ? failed : isOn ? state() : "off"));
         try {
             describe(lines);
         } catch (Exception | LinkageError e) {
             lines.add("  no details: " + Text.reason(e));
-        }
-    }
-
-    private void fail(Throwable cause) {
-        turnOff();
-        setFailure(Text.reason(cause));
-    }
-
-    /** Sets the state and prints it. A part that calls this has made its patches do nothing. */
-    protected final void reportFailure(String reason) {
-        setFailure(reason);
-        print(name, state);
-    }
-
-    private void setFailure(String reason) {
-        if (!hasFailed()) {
-            state = "failed, and changes nothing: " + reason;
         }
     }
 

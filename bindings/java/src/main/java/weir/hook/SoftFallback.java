@@ -3,7 +3,7 @@ package weir.hook;
 import java.lang.instrument.Instrumentation;
 import weir.agent.Agent;
 import weir.agent.MemoryProbe;
-import weir.agent.consumers.SoftLimitPart;
+import weir.agent.application.consumers.SoftLimitPart;
 
 /** Not for applications. It runs weir's agent, whose soft limit applies to the consumers that remain Kafka's. */
 public final class SoftFallback {

@@ -1,0 +1,75 @@
+package weir.agent.application.memory;
+
+import java.util.List;
+import java.util.function.BooleanSupplier;
+import java.util.function.LongSupplier;
+import weir.agent.MemoryProbe;
+import weir.agent.core.Options;
+import weir.agent.core.Part;
+
+/** Sets the {@link Limit} of an application. It starts before the parts that apply the limit. */
+public final class MemoryPart extends Part {
+    private final Limit limit;
+    private final BooleanSupplier isBroker;
+    private final LongSupplier poolBytes;
+    private volatile Options options;
+
+    /** {@code poolBytes} is the present size of a broker's pool. */
+    public MemoryPart(Limit limit, BooleanSupplier isBroker, LongSupplier poolBytes) {
+        super("memory");
+        this.limit = limit;
+        this.isBroker = isBroker;
+        this.poolBytes = poolBytes;
+    }
+
+    /** What the native consumers of weir-consumer.jar use, outside the heap. */
+    public static long nativeBytes() {
+        LongSupplier usedBytes = MemoryProbe.nativeBytes;
+        return usedBytes == null ? 0 : usedBytes.getAsLong();
+    }
+
+    @Override
+    protected boolean isWanted(Options options) {
+        return options.memoryBytes() > 0;
+    }
+
+    @Override
+    protected void start(Options options) {
+        this.options = options;
+        // A broker's own clients, such as those for the metadata of remote segments, must not wait because requests fill its heap.
+        resize(isBroker.getAsBoolean() ? 0 : options.memoryBytes());
+    }
+
+    @Override
+    protected String state() {
+        if (!isBroker.getAsBoolean()) {
+            return limit.bytes() + " bytes";
+        }
+        return (options.isHeapAuto() ? poolBytes.getAsLong() : options.memoryBytes()) + " bytes, which on a broker sets heap";
+    }
+
+    @Override
+    protected void stop() {
+        resize(0);
+    }
+
+    private void resize(long bytes) {
+        limit.resize(bytes);
+        MemoryProbe.limitBytes = bytes;
+    }
+
+    @Override
+    protected void tick() {
+        limit.setNativeBytes(nativeBytes());
+    }
+
+    @Override
+    protected void describe(List<String> lines) {
+        long maxHeapBytes = Runtime.getRuntime().maxMemory();
+        if (MemoryProbe.nativeBytes != null) {
+            lines.add("  native bytes=" + nativeBytes());
+        } else if (limit.bytes() > maxHeapBytes / 2) {
+            lines.add("  the limit exceeds half of this JVM's heap of " + maxHeapBytes + " bytes: use memory=auto");
+        }
+    }
+}

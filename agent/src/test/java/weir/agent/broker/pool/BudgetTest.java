@@ -1,0 +1,121 @@
+package weir.agent.broker.pool;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Test;
+import weir.agent.broker.pool.ForcedCollections.Outcome;
+import weir.agent.gc.Collector;
+
+/** The size of the pools and the forced collections, in a real heap of 128 MiB. */
+class BudgetTest implements Pool.Holder {
+    private static final int MIB = 1 << 20;
+    private final List<byte[]> live = new ArrayList<>();
+    private final Budget budget = Budgets.withAmpleTime();
+    private boolean isLarge;
+
+    @AfterEach
+    void empty() {
+        live.clear();
+    }
+
+    @Test
+    void autoIsAThirdOfWhatTheStateLeavesAndAnExplicitSizeStays() {
+        budget.resize(32 * MIB, true);
+        long emptyBytes = limitAfterCollection();
+        keep(60);
+        assertEquals(emptyBytes - 20 * MIB, limitAfterCollection(), MIB);
+        budget.clients.charge(this, Pool.Use.LARGE_REQUEST, 15 * MIB).markAllocated();
+        keep(15);
+        budget.heap.sample();
+        assertEquals(emptyBytes - 20 * MIB, limitAfterCollection(), MIB, "the pool's own bytes are no state");
+        budget.resize(32 * MIB, false);
+        assertEquals(32 * MIB, limitAfterCollection());
+    }
+
+    @Test
+    void onlyALargeRequestWaitsForRoomInTheHeap() {
+        budget.resize(128 * MIB, false);
+        keep(80);
+        limitAfterCollection();
+        Pool.Lease small = budget.clients.request(this, Pool.Use.SMALL_PRODUCE, 60 * MIB);
+        isLarge = true;
+        Pool.Lease large = budget.clients.request(this, Pool.Use.LARGE_REQUEST, 10 * MIB);
+        assertTrue(small.isGranted());
+        assertFalse(large.isGranted());
+        small.release();
+        assertTrue(large.isGranted());
+    }
+
+    @Test
+    void requestsThatWaitBehindOldGarbageGetOneCollection() {
+        keep(90);
+        budget.resize(32 * MIB, true);
+        long smallBytes = limitAfterCollection();
+        for (int i = 0; i < 30; i++) {
+            budget.clients.request(this, Pool.Use.SMALL_PRODUCE, MIB);
+        }
+        live.clear();
+        budget.tick(line -> { });
+        assertEquals(0, budget.collections.count(), "one tick is no wait");
+        budget.tick(line -> { });
+        assertEquals(Outcome.FITS, budget.collections.collectLaterFor(() -> true).join());
+        budget.tick(line -> { });
+        assertEquals(1, budget.collections.count());
+        assertTrue(budget.limitBytes() > 2 * smallBytes);
+    }
+
+    @Test
+    void worksThatWaitTogetherShareOneFullCollection() {
+        CountDownLatch asked = new CountDownLatch(1);
+        budget.collections.collectLaterFor(() -> {
+            while (asked.getCount() > 0) {
+                Thread.yield();
+            }
+            return true;
+        });
+        List<CompletableFuture<Outcome>> outcomes = new ArrayList<>();
+        for (int i = 0; i < 20; i++) {
+            outcomes.add(budget.collections.collectLaterFor(() -> false));
+        }
+        asked.countDown();
+        outcomes.forEach(outcome -> assertEquals(Outcome.FULL, outcome.join()));
+        assertEquals(1, budget.collections.count());
+    }
+
+    private long limitAfterCollection() {
+        Collector.collectFully();
+        budget.tick(line -> { });
+        return budget.limitBytes();
+    }
+
+    private void keep(int mib) {
+        for (int i = 0; i < mib * 256; i++) {
+            live.add(new byte[4080]);
+        }
+    }
+
+    @Override
+    public String sender() {
+        return "client=tests";
+    }
+
+    @Override
+    public Object key() {
+        return null;
+    }
+
+    @Override
+    public boolean isLarge() {
+        return isLarge;
+    }
+
+    @Override
+    public void wake() {}
+}
