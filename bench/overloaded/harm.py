@@ -35,6 +35,8 @@ HARM_PROPERTIES = {
     "num.io.threads": 8, "log.cleaner.backoff.ms": 200, "offset.metadata.max.bytes": METADATA_BYTES, "offsets.topic.segment.bytes": 1 << 30,
     "offsets.commit.timeout.ms": 1000 * LONG_S, "offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1,
     "transaction.state.log.min.isr": 1}
+# The exit also reveals an error that Kafka or the agent would catch. Without the other flags, a slow machine can cause one in a heap that suffices.
+OUT_OF_MEMORY = ["-XX:+ExitOnOutOfMemoryError", "-XX:GCLockerRetryAllocationCount=1000", "-XX:-UseGCOverheadLimit"]
 
 
 def cases(day: Day) -> list[str]:
@@ -52,8 +54,7 @@ def run(day: Day, kind: str, jar: Path) -> Service:
         node = cluster[SUBJECT]
         node.properties |= {"log.cleaner.dedupe.buffer.size": host.cleaner_mib * MIB}
         collector = brokers.JVM_PERFORMANCE if host.collector == "G1" else [f"-XX:+Use{host.collector}GC"]
-        # The exit also reveals an error that Kafka or the agent would catch.
-        node.java_options = [*collector, *(it for it in jvm.quick(KAFKA_3) if not it.endswith("GC")), "-XX:+ExitOnOutOfMemoryError"]
+        node.java_options = [*collector, *(it for it in jvm.quick(KAFKA_3) if not it.endswith("GC")), *OUT_OF_MEMORY]
         if options is not None and host.starts_with_agent:
             node.java_options.append(f"-javaagent:{jar}={options}".removesuffix("="))
         cluster.add_broker(WEIR)

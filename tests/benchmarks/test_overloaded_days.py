@@ -69,7 +69,7 @@ def test_harm_is_what_only_plain_kafka_serves(outcomes, records, kafka, harms):
 
 @pytest.mark.jvm
 @pytest.mark.parametrize("seeds", [
-    pytest.param(["2", "17"], id="two", marks=[pytest.mark.seconds(100), pytest.mark.timeout(1800)]),
+    pytest.param(["20", "27"], id="two", marks=[pytest.mark.seconds(100), pytest.mark.timeout(1800)]),
     pytest.param(["1-30"], id="thirty", marks=[pytest.mark.full, pytest.mark.seconds(1500), pytest.mark.timeout(10_800)])])
 def test_the_agent_serves_what_plain_kafka_serves(tmp_path, seeds):
     run("overloaded_days.py", *seeds, "--harm", "--check", "--jobs", "2", "--out", tmp_path)
