@@ -34,7 +34,9 @@ HARM_PROPERTIES = {
     **PROPERTIES, "broker.session.timeout.ms": 1000 * LONG_S, "replica.lag.time.max.ms": 1000 * LONG_S, "num.network.threads": 3,
     "num.io.threads": 8, "log.cleaner.backoff.ms": 200, "offset.metadata.max.bytes": METADATA_BYTES, "offsets.topic.segment.bytes": 1 << 30,
     "offsets.commit.timeout.ms": 1000 * LONG_S, "offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1,
-    "transaction.state.log.min.isr": 1}
+    "transaction.state.log.min.isr": 1,
+    # The controller must write nothing in the full heap: whenever two writes overlap, it allocates another buffer of 8 MiB.
+    "metadata.max.idle.interval.ms": 0}
 # The exit also reveals an error that Kafka or the agent would catch. Without the other flags, a slow machine can cause one in a heap that suffices.
 OUT_OF_MEMORY = ["-XX:+ExitOnOutOfMemoryError", "-XX:GCLockerRetryAllocationCount=1000", "-XX:-UseGCOverheadLimit"]
 
@@ -133,6 +135,8 @@ class Run:
     async def _fill(self) -> None:
         """Commits offsets until the live objects have their share of the heap."""
         client, heap_bytes = self._client(STATE), self.day.host.heap_mib * MIB
+        # The first producer id makes the controller write.
+        await client.ask("InitProducerId", transactional_id=None, timeout_ms=0)
         partitions = [{"index": it, "offset": 0, "leader_epoch": -1, "metadata": "m" * METADATA_BYTES} for it in range(STATE_PARTITIONS)]
         missing_bytes = self.day.host.state_share * heap_bytes - await self._live_bytes()
         for number in range(int(missing_bytes / STATE_PARTITIONS / (METADATA_BYTES + 300))):
