@@ -76,8 +76,7 @@ class Kafka:
                     connection.sendall(bytes(MIB // 4))
         sending = self.threads.submit(upload)
         try:
-            # With the array's header, it fills one more of G1's regions.
-            wait_until(lambda: f"held bytes={100 * MIB} api=PRODUCE client=slow" in self.agent("status"), "the upload holds the pool")
+            wait_until(lambda: f"held bytes={99 * MIB} api=PRODUCE client=slow" in self.agent("status"), "the upload holds the pool")
             yield
         finally:
             done.set()

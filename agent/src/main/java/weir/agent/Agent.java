@@ -11,6 +11,7 @@ import java.security.ProtectionDomain;
 import java.util.Collections;
 import java.util.HashMap;
 import java.util.Map;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Consumer;
 import java.util.jar.JarEntry;
 import java.util.jar.JarFile;
@@ -52,7 +53,7 @@ public final class Agent {
         private static final String ROOT = "weir/agent/";
         private static final String SUFFIX = ".class";
         private final ProtectionDomain domain = Agent.class.getProtectionDomain();
-        private final Map<String, byte[]> filesByPath = new HashMap<>();
+        private final Map<String, byte[]> filesByPath = new ConcurrentHashMap<>();
         /** The classes of this package, which Kafka's patched classes must see too. */
         private final Map<String, Class<?>> sharedByName = new HashMap<>();
 
@@ -85,11 +86,15 @@ public final class Agent {
 
         @Override
         protected Class<?> findClass(String name) throws ClassNotFoundException {
-            byte[] bytes = filesByPath.get(name.replace('.', '/') + SUFFIX);
+            String path = name.replace('.', '/') + SUFFIX;
+            byte[] bytes = filesByPath.get(path);
             if (bytes == null) {
                 throw new ClassNotFoundException(name);
             }
-            return sharedByName.containsKey(name) ? sharedByName.get(name) : defineClass(name, bytes, 0, bytes.length, domain);
+            Class<?> type = sharedByName.containsKey(name) ? sharedByName.get(name) : defineClass(name, bytes, 0, bytes.length, domain);
+            // The host's heap may be nearly full.
+            filesByPath.remove(path);
+            return type;
         }
 
         @Override

@@ -99,6 +99,7 @@ final class Receive extends Transfer implements Pool.Holder {
     /** Charges a receive whose buffer Kafka allocates, or has allocated, by itself. */
     void adopt() throws ReflectiveOperationException {
         state = State.ALLOCATED;
+        isReadingAhead = false;
         if (poller.isCharged(bytes)) {
             if (lease != null) {
                 lease.release();
@@ -112,6 +113,10 @@ final class Receive extends Transfer implements Pool.Holder {
     void admit(ReadableByteChannel transport) throws IOException, ReflectiveOperationException {
         if (isDisconnected) {
             throw new EOFException();
+        }
+        if (state == State.ARRIVED && bytes >= traffic.table.minBytes) {
+            // If the connection is reset, Kafka drops the buffer before the next poll could read the sender from it.
+            readAhead(DeferredPool.of(networkReceive.get(), channel), transport);
         }
         if (state == State.ARRIVED && !(budget.isOn() && poller.isCharged(bytes))) {
             adopt();

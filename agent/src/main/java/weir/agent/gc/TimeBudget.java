@@ -4,6 +4,7 @@ package weir.agent.gc;
 public final class TimeBudget {
     private final int timePerCollection;
     private final long maxSavedMs;
+    private long maxDebtMs = Long.MAX_VALUE / 2;
     /** The time up to which the collections so far are paid. */
     private long paidUntilMs;
 
@@ -14,6 +15,12 @@ public final class TimeBudget {
         paidUntilMs = nowMs - maxSavedMs;
     }
 
+    /** However long the collections so far have taken, another is allowed after this pause. */
+    public TimeBudget withLongestPause(long pauseMs) {
+        maxDebtMs = pauseMs;
+        return this;
+    }
+
     /** A collection's cost is unknown until it has run, so any credit allows one, and later ones wait until its debt is paid. */
     public boolean allows(long nowMs) {
         return paidUntilMs < nowMs;
@@ -21,5 +28,6 @@ public final class TimeBudget {
 
     public void spend(long startMs, long endMs) {
         paidUntilMs = Math.max(paidUntilMs, startMs - maxSavedMs) + (endMs - startMs) * timePerCollection;
+        paidUntilMs = Math.min(paidUntilMs, endMs + maxDebtMs);
     }
 }

@@ -30,6 +30,13 @@ class TimeBudgetTest {
     }
 
     @Test
+    void theLongestPauseLimitsTheDebt() {
+        TimeBudget budget = new TimeBudget(20, 3000, 0).withLongestPause(30_000);
+        budget.spend(0, 10_000);
+        assertTrue(!budget.allows(40_000) && budget.allows(40_001));
+    }
+
+    @Test
     void aLongCalmPaysForOneBurst() {
         TimeBudget budget = new TimeBudget(20, 3000, 0);
         int collections = 0;

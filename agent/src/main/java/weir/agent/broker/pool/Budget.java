@@ -17,6 +17,8 @@ public final class Budget {
     /** Forced collections take at most 5 % of the time, and at most 3 s in a row, which is a third of a broker's default session. */
     private static final int TIME_PER_COLLECTION = 20;
     private static final long COLLECTION_BURST_MS = 3000;
+    /** A client must get its collection well within the default delivery.timeout.ms, even if the last one took very long. */
+    private static final long LONGEST_PAUSE_MS = 30_000;
     public final Warning disconnects = new Warning("closed a stalled connection, because others wait for its memory", "disconnects");
     public final Warning refusals =
         new Warning("closed a connection, because the heap cannot hold its message; raise -Xmx or send smaller batches", "refusals");
@@ -47,7 +49,7 @@ public final class Budget {
     private boolean hadWaiters;
 
     public Budget() {
-        this(new TimeBudget(TIME_PER_COLLECTION, COLLECTION_BURST_MS, Clock.nowMs()));
+        this(new TimeBudget(TIME_PER_COLLECTION, COLLECTION_BURST_MS, Clock.nowMs()).withLongestPause(LONGEST_PAUSE_MS));
     }
 
     Budget(TimeBudget collectionTime) {
