@@ -218,8 +218,9 @@ def check_refused(host, advice, release=8):
 @pytest.mark.root
 def test_root_attaches_to_another_user_or_learns_whom_to_become(test):
     def user(uid, gid):
-        # The capability lets that user reach the test's files.
-        return "setpriv", f"--reuid={uid}", f"--regid={gid}", "--clear-groups", "--inh-caps=+dac_override", "--ambient-caps=+dac_override"
+        # The capability lets that user reach the test's files. The secure bit keeps it in access(2), with which JDK 8 finds its libraries.
+        return ("setpriv", f"--reuid={uid}", f"--regid={gid}", "--clear-groups", "--inh-caps=+dac_override", "--ambient-caps=+dac_override",
+                "--securebits=+no_setuid_fixup")
     check_refused(Host(test, 8, prefix=user(65534, 65534)), "as user nobody (setpriv --reuid=65534 --regid=65534 ")
     check_refused(Host(test, 8, prefix=user(0, 65534)), "--reuid=0 --regid=65534 ", release=17)
     host = Host(test, 17, prefix=user(65534, 65534))
