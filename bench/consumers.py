@@ -9,6 +9,7 @@
     mirror        MirrorMaker's rate under that limit
     frameworks    Kafka Streams, Flink and Spring Kafka under the soft and the hard limit
     generated     generated applications under both limits
+    services      the rate of generated services whose heap has free memory, under the agent's memory=auto
     option        the CPU time of Kafka's consumer and producer under the agent's memory=auto
 
 Needs `tests/setup.sh && tests/java/setup.sh && cargo build --release --workspace`. WEIR_BIN names another `weir`."""
@@ -30,7 +31,8 @@ from consuming.site import Site
 from weirtest import brokers
 
 CASES = {"speed": single.speed, "memory": single.memory, "many": many.memory, "traffic": costs.traffic, "neighbours": costs.neighbours,
-         "mirror": costs.mirror, "frameworks": frameworks.compare, "generated": generated.compare, "option": option.compare}
+         "mirror": costs.mirror, "frameworks": frameworks.compare, "generated": generated.compare, "services": generated.services,
+         "option": option.compare}
 
 
 def main() -> int:
@@ -40,7 +42,7 @@ def main() -> int:
     parser.add_argument("--short", action="store_true", help="memory, many: only weir's limited consumers, on a smaller load")
     parser.add_argument("--libraries", type=Path, default=brokers.BINARY.parent, metavar="DIRECTORY",
                         help="has libweir_java.so and libweir_python.so (default: the directory of weir)")
-    parser.add_argument("--seeds", type=int, nargs="+", help="generated: the applications (default: one for each pattern)")
+    parser.add_argument("--seeds", type=int, nargs="+", help="generated, services: the applications (default: one of each kind)")
     parser.add_argument("--version", choices=("3.9.2", "4.4.0"), default="3.9.2", help="generated: of kafka-clients (default %(default)s)")
     parser.add_argument("--protocol", choices=("classic", "consumer"), default="classic", help="generated: group.protocol (default %(default)s)")
     paired.add_flags(parser, "--turns")

@@ -43,6 +43,28 @@ def compare_seed(site: Site, seed: int, jars: dict[str, Path]) -> list[Verdict]:
     return [Verdict.of(not faults), *paired.report(results.comparisons)]
 
 
+def compare_service(site: Site, seed: int) -> list[Verdict]:
+    service = applications.generate_service(seed)
+    print(f"\n{service}", flush=True)
+
+    def turn(jar: Path | None) -> Figures:
+        run = application_runs.run_service(test, service, deployment, jar)
+        return {"rate": run.records / run.ms}
+
+    def speeds(results: paired.Results) -> list[paired.Comparison]:
+        return [results.compare("records per second, memory=auto / stock", "rate", "memory=auto", "stock", SPEED)]
+
+    with tempfile.TemporaryDirectory(prefix="weir-services-") as scratch:
+        test = kit.Test(None, scratch, {})
+        with application_runs.deployed_service(test, service) as deployment:
+            results = paired.take({"stock": lambda: turn(None), "memory=auto": lambda: turn(agent.jar())}, site.limits, speeds)
+    return list(paired.report(results.comparisons))
+
+
+def services(site: Site) -> list[Verdict]:
+    return [verdict for seed in site.options.seeds or range(len(applications.KEEPING)) for verdict in compare_service(site, seed)]
+
+
 def compare(site: Site) -> list[Verdict]:
     jars = {kind: (site.jar if kind == "hard" else agent.jar()).resolve() for kind in matching(["soft", "hard"], site.options.only)}
     return [verdict for seed in site.options.seeds or range(len(applications.PATTERNS)) for verdict in compare_seed(site, seed, jars)]

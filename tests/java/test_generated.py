@@ -1,4 +1,4 @@
-"""Generated applications on the stock consumer, and under the soft and the hard limit. A benchmark adds their speed."""
+"""Generated applications on the stock consumer, under the soft and the hard limit, and with memory=auto. A benchmark adds their speed."""
 
 import pytest
 
@@ -31,6 +31,18 @@ def test_consumers_that_restart_within_their_first_fetch_read_from_every_broker(
     application = applications.generate(20285)
     equal((application.pattern, application.brokers, application.poll_records), ("restarting", 6, 5), "the application")
     compare(test, weir_jar, application, application_runs.faults)
+
+
+@pytest.mark.seconds(30)
+@pytest.mark.parametrize("seed", range(30))
+def test_a_service_whose_heap_has_room_does_not_notice_memory_auto(test, seed):
+    service = applications.generate_service(seed)
+    print(service)
+    with application_runs.deployed_service(test, service) as deployment:
+        stock = application_runs.run_service(test, service, deployment, None, samples=True)
+        limited = application_runs.run_service(test, service, deployment, agent.jar())
+    equal(application_runs.harms(service, limited, stock), [], f"the harms ({limited} beside {stock})")
+    test.prove(f"{limited} beside {stock}")
 
 
 def compare(test, weir_jar, application, find_faults, as_option=False):

@@ -8,18 +8,21 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from weirtest import agent, batches, brokers
-from weirtest.applications import LIMIT_BYTES, MIB, Application
+from weirtest.applications import LIMIT_BYTES, MIB, Application, Service
 from weirtest.cluster import WEIR, Cluster
-from weirtest.kit import WAIT, equal
+from weirtest.kit import WAIT, check, equal
 from weirtest.weir import Weir
 
-SOURCE = brokers.ROOT / "tests/java/generated/Generated.java"
+SOURCES = brokers.ROOT / "tests/java/generated"
 TOPIC = "generated"
 WORK_MS = 4000
 READ_BYTES, MAX_READ_BYTES = 600 * MIB, 3600 * MIB
+SERVICE_RECORDS = 60_000
 BATCH_PERCENTS = (70, 80, 90, 100)
 # What two runs of the same program may differ by, with the classes of an agent.
 NOISE_BYTES = 3 * MIB
+# A service whose live heap stays below this share must not notice the agent.
+HEALTHY_SHARE = 0.7
 
 
 @dataclasses.dataclass(frozen=True)
@@ -43,6 +46,21 @@ class Run:
         return (f"heap {self.heap_bytes // MIB} MiB (finally {self.samples[-1][0] // MIB}, emptied {self.emptied[0] // MIB}), "
                 f"UsedBytes {self.used_bytes // MIB} MiB, {self.records} records in {self.ms} ms, least-served {self.least_records}, "
                 f"received {self.received_bytes // MIB} MiB")
+
+
+@dataclasses.dataclass(frozen=True)
+class ServiceRun:
+    """Its time, records and polls are those after a warm-up."""
+
+    ms: int
+    records: int
+    polls: int
+    withheld_polls: int
+    failed_sends: int
+    live_bytes: int  # The highest sample, or 0 for a run without samples.
+    held_ms: int
+    forced_ms: int
+    uptime_ms: int
 
 
 def round_records(application: Application) -> int:
@@ -99,19 +117,61 @@ def deployed(test, application: Application) -> Iterator[str]:
         yield nodes[0].bootstrap
 
 
-def run(test, application: Application, bootstrap: str, jar: Path | None, version: str, protocol: str = "classic",
-        as_option: bool = False) -> Run:
-    """`jar` is the agent, or None for the stock consumer. Its limit is -Dweir.memory or, with `as_option`, its option memory."""
+def class_path(test, version: str) -> str:
+    """Compiles the programs, if this test has not done so yet."""
     libraries = brokers.INTEROP / f"kafka-{version}/libs"
     names = ("kafka-clients", "slf4j-api", "zstd-jni", "lz4-java", "snappy-java")
     path = ":".join(str(it) for name in names for it in libraries.glob(f"{name}-*.jar"))
     if not (test.scratch / "Generated.class").exists():
-        test.run("javac", *(f"-J{it}" for it in agent.QUICK), "-proc:none", "-cp", path, "-d", ".", SOURCE)
+        test.run("javac", *(f"-J{it}" for it in agent.QUICK), "--release", 8, "-proc:none", "-cp", path, "-d", ".", *SOURCES.glob("*.java"))
+    return f".:{path}"
+
+
+def run(test, application: Application, bootstrap: str, jar: Path | None, version: str, protocol: str = "classic",
+        as_option: bool = False) -> Run:
+    """`jar` is the agent, or None for the stock consumer. Its limit is -Dweir.memory or, with `as_option`, its option memory."""
+    path = class_path(test, version)
     flags = [f"-javaagent:{jar}=memory={LIMIT_BYTES}"] if as_option else [f"-javaagent:{jar}", f"-Dweir.memory={LIMIT_BYTES}"]
     limit = flags if jar else []
-    out = test.run("java", *agent.QUICK, "-XX:MarkSweepDeadRatio=0", "-Xmx3g", *limit, "-cp", f".:{path}", "Generated", *str(application).split(),
+    out = test.run("java", *agent.QUICK, "-XX:MarkSweepDeadRatio=0", "-Xmx3g", *limit, "-cp", path, "Generated", *str(application).split(),
                    f"bootstrap={bootstrap}", f"topic={TOPIC}", f"protocol={protocol}", f"goal={goal_records(application)}", timeout=4 * WAIT)
     return Run(**json.loads(out))
+
+
+@contextlib.contextmanager
+def deployed_service(test, service: Service) -> Iterator[list[str]]:
+    """The words that name a service's brokers. Its producers have their own, so that a pause does not stop its consumers."""
+    with deployed(test, service.application) as bootstrap:
+        target = Weir(test, "target")
+        try:
+            equal(target.wire().create_topic(TOPIC, 1), 0, "the error of CreateTopics")
+            yield [f"bootstrap={bootstrap}", f"target={target.bootstrap}", f"target_pid={target.pid}"]
+        finally:
+            target.kill()
+
+
+def run_service(test, service: Service, deployment: list[str], jar: Path | None, samples: bool = False) -> ServiceRun:
+    """With `jar`, it has memory=auto. A sample is a full collection, which would remove the garbage that the agent must cope with."""
+    application = service.application
+    goal = max(12 * application.consumers * application.poll_records,
+               min(2 * service.heap_mib * MIB // service.growth // application.record_bytes, SERVICE_RECORDS))
+    out = test.run(agent.java(service.jdk), "-XX:TieredStopAtLevel=1", f"-XX:+Use{service.collector}GC", f"-Xmx{service.heap_mib}m",
+                   "-XX:+ExitOnOutOfMemoryError", *[f"-javaagent:{jar}=memory=auto"] * bool(jar),
+                   "-cp", class_path(test, "4.4.0" if service.jdk == 25 else "3.9.2"), "Service", *str(service).split(), *deployment,
+                   f"topic={TOPIC}", "protocol=classic", f"goal={goal}", f"samples={samples}", timeout=4 * WAIT)
+    return ServiceRun(**json.loads(out))
+
+
+def harms(service: Service, limited: ServiceRun, stock: ServiceRun) -> list[str]:
+    """What a service has noticed of the agent. Its polls have a fixed cost, so their size stands for its throughput on any machine."""
+    check(0 < stock.live_bytes < HEALTHY_SHARE * service.heap_mib * MIB and stock.failed_sends == stock.withheld_polls == 0,
+          f"the service is not healthy without the agent: {stock}")
+    found = {
+        "a send fails": limited.failed_sends > 0,
+        "a poll is empty while records remain": limited.withheld_polls > 0 or limited.held_ms > 0,
+        "the polls are too small": limited.records * stock.polls < 0.8 * stock.records * limited.polls,
+        "forced collections take over 5 % of the time": limited.forced_ms > 0.05 * limited.uptime_ms}
+    return [name for name, applies in found.items() if applies]
 
 
 def metrics_bytes(limited: Run, stock: Run) -> int:

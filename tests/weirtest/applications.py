@@ -1,6 +1,6 @@
 """Generates applications of consumers from seeds. `python3 applications.py FIRST_SEED COUNT` prints one on each line.
 
-The simulations of the memory policies and the runs on real consumers read the same lines."""
+The simulations of the memory policies and the runs on real consumers read the same lines. A service adds a JVM, data and producers."""
 
 import dataclasses
 import random
@@ -11,6 +11,11 @@ LIMIT_BYTES = 32 * MIB
 PATTERNS = ("steady", "workers", "aligned", "seeking", "idling", "restarting")
 # These bound the memory of the stock consumers, and the time to write the backlog.
 MAX_HOT_PARTITIONS, MAX_BATCHES = 600, 30_000
+KEEPING = ("cache", "window", "late_cache", "batch", "nothing")
+COLLECTORS = {8: ("Serial", "Parallel", "G1"), 17: ("Serial", "Parallel", "G1", "Z"), 25: ("Serial", "Parallel", "G1", "Z")}
+# The classes and the clients of a service, and the future and the callback of a record that it sends.
+BASE_BYTES, SENT_RECORD_BYTES = 10 * MIB, 200
+MAX_BURST_RECORDS, MAX_BURST_BYTES = 100_000, 80 * MIB
 
 
 @dataclasses.dataclass(frozen=True)
@@ -91,6 +96,64 @@ def generate(seed: int) -> Application:
         fits = max(application.soft_bytes, application.hard_bytes) <= LIMIT_BYTES
         if is_affordable and fits and needs_limit == (application.stock_bytes > 2 * LIMIT_BYTES):
             return application
+
+
+@dataclasses.dataclass(frozen=True)
+class Service:
+    """A steady application whose polls cost `poll_ms` each, whatever their size. It parses each record to `growth` times its size.
+
+    It keeps `kept_bytes`: a cache that it loads before its first poll or after it, a sliding window of its parsed records, or batches of
+    them. Twice, its producers send a burst that fits in buffer.memory. Nothing is acknowledged meanwhile, because the sender holds a
+    lock that the callbacks take, or because the broker pauses."""
+
+    application: Application
+    jdk: int
+    collector: str
+    heap_mib: int
+    keeping: str
+    kept_bytes: int
+    growth: int
+    producers: int
+    burst_records: int
+    sent_bytes: int
+    sent_codec: str
+    callbacks_keep: bool
+    obstacle: str
+    max_block_ms: int
+
+    def __str__(self) -> str:
+        return " ".join([str(self.application), *(f"{name}={value}" for name, value in vars(self).items() if name != "application")])
+
+
+def generate_service(seed: int) -> Service:
+    """A service whose polls, burst and data together should fill 45 to 62 % of its heap. Consecutive seeds take KEEPING in turn."""
+    choose, keeping = random.Random(seed).choice, KEEPING[seed % len(KEEPING)]
+    jdk = choose(tuple(COLLECTORS))
+    collector, heap_mib = choose(COLLECTORS[jdk]), choose((128, 128, 256, *([] if keeping in ("batch", "nothing") else [512, 1024, 4096])))
+    # ZGC rounds objects of a few hundred KiB up to pages of 2 MiB.
+    live_bytes = heap_mib * MIB * choose((45, 55, 62)) // 100 - BASE_BYTES - 20 * MIB * (collector == "Z")
+    # Without data of its own, a service fills its heap with polls or else with a burst.
+    is_sender = keeping == "nothing" and seed % 2 == 0
+    while True:
+        consumers, partitions, record_bytes = choose((1,) if is_sender else (1, 2, 4, 12, 20)), choose((1, 1, 4, 12)), choose((1000, 10_000, 10_000))
+        codec, batch_records = choose(("none", "lz4", "zstd")), choose((100_000, 900_000)) // record_bytes
+        ratio = 1 if codec == "none" else 10
+        application = Application(
+            seed=seed, consumers=consumers, threads=consumers, brokers=1, partitions=partitions, hot_partitions=partitions,
+            backlog_batches=6 * MIB * ratio // (batch_records * record_bytes), batch_records=batch_records, record_bytes=record_bytes,
+            ratio=ratio, codec=codec, poll_records=500, pattern="steady", poll_ms=choose((40, 100)) * (1 + consumers // 2), period_polls=1)
+        poll_bytes = min(application.poll_records * record_bytes, partitions * MIB * ratio)
+        free_bytes = live_bytes - 2 * application.stock_bytes - consumers * poll_bytes
+        if free_bytes > 0:
+            break
+    producers, sent_bytes, callbacks_keep = choose((1, 4) if is_sender else (0, 1, 1, 4)), choose((100, 1000, 1000)), choose((False, False, True))
+    burst_bytes = min(MAX_BURST_BYTES, free_bytes * (100 if keeping == "nothing" else choose((20, 50, 80))) // 100) * (producers > 0)
+    return Service(
+        application=application, jdk=jdk, collector=collector, heap_mib=heap_mib, keeping=keeping,
+        kept_bytes=0 if keeping == "nothing" else free_bytes - burst_bytes, growth=choose((1, 1, 4)), producers=producers,
+        burst_records=min(MAX_BURST_RECORDS, burst_bytes // (sent_bytes * (1 + callbacks_keep) + SENT_RECORD_BYTES)), sent_bytes=sent_bytes,
+        sent_codec=choose(("none", "none", "lz4")), callbacks_keep=callbacks_keep, obstacle=choose(("lock", "pause")),
+        max_block_ms=choose((200, 1000, 2000, 2000, 2000, 10_000)))
 
 
 if __name__ == "__main__":

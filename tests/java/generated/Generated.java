@@ -3,13 +3,17 @@ import java.lang.management.MemoryType;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.Collections;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.LockSupport;
 import java.util.concurrent.locks.ReadWriteLock;
 import java.util.concurrent.locks.ReentrantReadWriteLock;
+import java.util.function.Consumer;
+import java.util.stream.Collectors;
 import java.util.stream.IntStream;
 import javax.management.ObjectName;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
@@ -20,22 +24,27 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
 /**
  * Runs an application of weirtest/applications.py until it has read `goal` records, and prints its figures as JSON. The arguments are the
- * words of its description, and `bootstrap=`, `topic=`, `protocol=` and `goal=`. An instance is one consumer.
+ * words of its description, and `bootstrap=`, `topic=`, `protocol=` and `goal=`. An instance is one consumer. It is Java 8.
  */
 public final class Generated {
     private static final int SAMPLES = 4;
-    private static final Map<String, String> WORDS = new HashMap<>();
+    static final Map<String, String> WORDS = new HashMap<>();
     private static final List<Generated> ALL = new ArrayList<>();
-    private static final AtomicLong RECORDS = new AtomicLong();
+    static final AtomicLong RECORDS = new AtomicLong();
+    /** The polls that have returned records, and those that have not although the consumer was in the middle of a fetched batch. */
+    static final AtomicLong POLLS = new AtomicLong();
+    static final AtomicLong WITHHELD_POLLS = new AtomicLong();
     /** Each step holds the read lock, so that the heap and the MBean can be read in the same state. */
     private static final ReadWriteLock STEPS = new ReentrantReadWriteLock(true);
     /** The consumers stop here until the next sample is taken. */
-    private static volatile long nextSampleRecords;
+    static volatile long nextSampleRecords;
     private static volatile long samplingNanos;
+    /** What a {@link Service} does with each record. */
+    private static Consumer<byte[]> service;
 
     private final String pattern = WORDS.get("pattern");
     private final List<TopicPartition> partitions =
-        IntStream.range(0, number("partitions")).mapToObj(it -> new TopicPartition(WORDS.get("topic"), it)).toList();
+        IntStream.range(0, number("partitions")).mapToObj(it -> new TopicPartition(WORDS.get("topic"), it)).collect(Collectors.toList());
     private final long[] offsets = new long[partitions.size()];
     private final long[] busyUntilNanos = new long[partitions.size()];
     private final long firstTurnRecords = pattern.equals("idling") ? (long) number("goal") / number("consumers") * ALL.size() : 0;
@@ -47,16 +56,10 @@ public final class Generated {
     private volatile int emptyPolls;
 
     public static void main(String[] args) throws Exception {
-        Thread.setDefaultUncaughtExceptionHandler((thread, error) -> {
-            error.printStackTrace();
-            Runtime.getRuntime().halt(1);
-        });
-        Arrays.stream(args).map(it -> it.split("=", 2)).forEach(it -> WORDS.put(it[0], it[1]));
-        IntStream.range(0, number("consumers")).forEach(it -> ALL.add(new Generated()));
-        ALL.forEach(Generated::open);
+        prepare(args);
         long baseBytes = liveHeap();
         long startNanos = now();
-        IntStream.range(0, number("threads")).forEach(it -> new Thread(() -> work(it)).start());
+        start(null);
 
         List<List<Long>> samples = new ArrayList<>();
         for (long sample = 1; sample <= SAMPLES; sample++) {
@@ -84,28 +87,44 @@ public final class Generated {
         Runtime.getRuntime().halt(0);
     }
 
-    private static int number(String name) {
+    /** Reads the words, and creates the consumers. */
+    static void prepare(String[] args) {
+        Thread.setDefaultUncaughtExceptionHandler((thread, error) -> {
+            error.printStackTrace();
+            Runtime.getRuntime().halt(1);
+        });
+        Arrays.stream(args).map(it -> it.split("=", 2)).forEach(it -> WORDS.put(it[0], it[1]));
+        IntStream.range(0, number("consumers")).forEach(it -> ALL.add(new Generated()));
+        ALL.forEach(Generated::open);
+    }
+
+    static void start(Consumer<byte[]> onRecord) {
+        service = onRecord;
+        IntStream.range(0, number("threads")).forEach(it -> new Thread(() -> work(it)).start());
+    }
+
+    static int number(String name) {
         return Integer.parseInt(WORDS.get(name));
     }
 
-    private static long now() {
+    static long now() {
         return System.nanoTime() - samplingNanos;
     }
 
     /** The growth of the live heap, and the UsedBytes of the limit. */
-    private static List<Long> sample(long baseBytes) throws Exception {
+    static List<Long> sample(long baseBytes) throws Exception {
         long startNanos = System.nanoTime();
         STEPS.writeLock().lock();
         long heapBytes = liveHeap() - baseBytes;
         long usedBytes = 0;
-        for (String type : List.of("SoftLimit", "Memory")) {
+        for (String type : Arrays.asList("SoftLimit", "Memory")) {
             for (ObjectName name : ManagementFactory.getPlatformMBeanServer().queryNames(new ObjectName("weir:type=" + type), null)) {
                 usedBytes += (Long) ManagementFactory.getPlatformMBeanServer().getAttribute(name, "UsedBytes");
             }
         }
         samplingNanos += System.nanoTime() - startNanos;
         STEPS.writeLock().unlock();
-        return List.of(heapBytes, usedBytes);
+        return Arrays.asList(heapBytes, usedBytes);
     }
 
     private static long liveHeap() {
@@ -130,8 +149,11 @@ public final class Generated {
     }
 
     private void open() {
-        Map<String, Object> settings = Map.of("bootstrap.servers", WORDS.get("bootstrap"), "max.poll.records", number("poll_records"),
-            "group.protocol", WORDS.get("protocol"), "check.crcs", false);
+        Map<String, Object> settings = new HashMap<>();
+        settings.put("bootstrap.servers", WORDS.get("bootstrap"));
+        settings.put("max.poll.records", number("poll_records"));
+        settings.put("group.protocol", WORDS.get("protocol"));
+        settings.put("check.crcs", false);
         consumer = new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer());
         consumer.partitionsFor(WORDS.get("topic"));
     }
@@ -149,6 +171,8 @@ public final class Generated {
             for (ConsumerRecord<byte[], byte[]> record : polled.records(partition)) {
                 if (record.offset() != offsets[record.partition()]++) {
                     throw new AssertionError("offset " + record.offset() + " of " + partition + " is out of order");
+                } else if (service != null) {
+                    service.accept(record.value());
                 }
             }
             busyUntilNanos[partition.partition()] = now() + polled.records(partition).size() * recordNanos;
@@ -156,8 +180,29 @@ public final class Generated {
         int count = polled.count();
         RECORDS.addAndGet(count);
         emptyPolls = count == 0 ? emptyPolls + 1 : 0;
+        if (service != null) {
+            return endServicePoll(count);
+        }
         followPattern(count);
         return pattern.equals("workers") ? 0 : count * recordNanos;
+    }
+
+    /** A service reads its partitions again and again, and each of its polls costs the same time. */
+    private long endServicePoll(int count) {
+        int batchRecords = number("batch_records");
+        for (TopicPartition partition : polled.partitions()) {
+            // A fetch at the end of the log would wait for fetch.max.wait.ms.
+            if (offsets[partition.partition()] >= (long) number("backlog_batches") * batchRecords / 2) {
+                offsets[partition.partition()] = 0;
+                consumer.seek(partition, 0);
+            }
+        }
+        if (count > 0) {
+            POLLS.incrementAndGet();
+        } else if (Arrays.stream(offsets).anyMatch(it -> it % batchRecords != 0)) {
+            WITHHELD_POLLS.incrementAndGet();
+        }
+        return count > 0 ? number("poll_ms") * 1_000_000L : 0;
     }
 
     private void followPattern(int count) {
@@ -167,14 +212,14 @@ public final class Generated {
         if (pattern.equals("workers") || pattern.equals("aligned")) {
             long aheadOffset = Arrays.stream(offsets, 0, number("hot_partitions")).min().getAsLong() + number("poll_records");
             long nowNanos = now();
-            var paused = consumer.paused();
+            Set<TopicPartition> paused = consumer.paused();
             for (TopicPartition partition : partitions) {
                 int index = partition.partition();
                 boolean pauses = offsets[index] > 0 && (pattern.equals("workers") ? busyUntilNanos[index] > nowNanos : offsets[index] > aheadOffset);
                 if (pauses && !paused.contains(partition)) {
-                    consumer.pause(List.of(partition));
+                    consumer.pause(Collections.singleton(partition));
                 } else if (!pauses && paused.contains(partition)) {
-                    consumer.resume(List.of(partition));
+                    consumer.resume(Collections.singleton(partition));
                 }
             }
         } else if (pattern.equals("seeking") && isPeriodOver) {
