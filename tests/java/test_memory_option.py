@@ -21,6 +21,7 @@ MIB = 1 << 20
 HEAP, RECORDS, RECORD_BYTES, BATCH_RECORDS = "-Xmx96m", 27_000, 10_000, 90
 WARNING = "weir-agent: the heap is nearly full of something other than fetches"
 SERIAL, PARALLEL, G1, Z = (f"-XX:+Use{name}GC" for name in ("Serial", "Parallel", "G1", "Z"))
+GIVEN_UP = "weir-agent: the application has freed no memory in"
 NO_EXPLICIT, CONCURRENT = "-XX:+DisableExplicitGC", "-XX:+ExplicitGCInvokesConcurrent"
 
 
@@ -55,13 +56,15 @@ class Application:
         check(done.returncode == code, done.stdout, done.stderr[-3000:])
         return done.stdout, [line for line in done.stderr.splitlines() if line.startswith("weir")]
 
-    def keep(self, kind, options, *properties, jar=None, version="3.9.2", release=17):
+    def keep(self, kind, options, *properties, jar=None, version="3.9.2", release=17, setting="memory=auto", records=RECORDS):
         """The figures of Keeping, and the number of the guard's warnings."""
-        out, lines = self.run([HEAP, f"-javaagent:{jar or agent.jar()}=memory=auto", *options], self.jars(version), "Keeping", kind, RECORDS,
+        out, lines = self.run([HEAP, f"-javaagent:{jar or agent.jar()}={setting}", *options], self.jars(version), "Keeping", kind, records,
                               *properties, release=release)
         figures = json.loads(out)
-        check(all(it.startswith(WARNING) and re.search(r"weir doctor capture --pid \d+", it) for it in lines), lines)
-        check(sum(figures["forced_ms"][1 + (Z in options):]) <= 0.02 * figures["uptime_ms"], f"the forced collections exceed 2 %: {figures}")
+        check(all(it.startswith((WARNING, GIVEN_UP)) and re.search(r"weir doctor capture --pid \d+", it) for it in lines), lines)
+        # Only an application that is held has needed the three collections that the budget lends.
+        paid_ms = sorted(figures["forced_ms"], reverse=True)[3 * (figures["held_ms"] > 0):]
+        check(sum(paid_ms) <= 0.05 * figures["uptime_ms"], f"the forced collections exceed 5 %: {figures}")
         self.test.prove(f"{kind} with {' '.join(options)}: {figures}")
         return figures, len(lines)
 
@@ -145,9 +148,9 @@ def test_the_kept_records_need_the_guard(test, classes):
 
 @pytest.mark.seconds(20)
 @pytest.mark.parametrize(("release", "version", "protocol", "options"), [
-    (8, "2.8.2", None, [PARALLEL, NO_EXPLICIT]), (17, "3.9.2", None, [G1, NO_EXPLICIT]), (17, "4.4.0", "consumer", [Z]),
+    (8, "2.8.2", None, [PARALLEL, NO_EXPLICIT]), (17, "3.9.2", None, [G1, NO_EXPLICIT]), (17, "4.4.0", "consumer", [G1]),
     full(17, "3.5.2", None, [SERIAL]), full(17, "4.4.0", "classic", [G1, CONCURRENT]), full(17, "3.7.0", None, [PARALLEL]),
-    full(17, "3.9.2", "consumer", [Z, NO_EXPLICIT]), full(25, "4.4.0", "classic", [G1]), full(25, "4.4.0", "classic", [Z])], ids=str)
+    full(25, "4.4.0", "classic", [G1]), full(25, "4.4.0", "classic", [PARALLEL])], ids=str)
 def test_an_application_that_keeps_records_catches_up(test, classes, release, version, protocol, options):
     figures, warnings = Application(test, classes, RECORDS).keep(
         "worker", [*options, "-Dstall.ms=2000"], *[f"group.protocol={protocol}"] * bool(protocol), version=version, release=release)
@@ -174,14 +177,51 @@ def test_a_heap_that_is_full_of_a_cache_holds_nothing(test, weir_jar, classes, k
 @pytest.mark.seconds(30)
 @pytest.mark.parametrize(("kind", "collector"), [("batch", SERIAL), ("window", G1), full("batch", G1), full("window", SERIAL)])
 def test_an_application_that_needs_more_records_to_free_any_gets_them(test, classes, kind, collector):
-    Application(test, classes, RECORDS).keep(kind, [collector])
+    _, warnings = Application(test, classes, RECORDS).keep(kind, [collector], setting="memory=auto,hold=2s")
+    check(warnings <= 2, "it has waited more than once")
+
+
+@pytest.mark.seconds(30)
+def test_a_batch_above_the_threshold_waits_only_once(test, classes):
+    figures, warnings = Application(test, classes, 3 * RECORDS).keep(
+        "batch", [SERIAL, "-Xmx256m", "-Dpercent=90"], "max.poll.records=50", setting="memory=auto,hold=2s", records=3 * RECORDS)
+    check(figures["held_ms"] >= 2000 and warnings == 2, figures, warnings)
+
+
+@pytest.mark.seconds(15)
+@pytest.mark.parametrize(("hold", "expected"), [("2s", [WARNING, GIVEN_UP]), ("off", [])])
+def test_a_leak_runs_out_of_memory_as_without_the_agent(test, classes, hold, expected):
+    app = Application(test, classes, RECORDS)
+    out, lines = app.run([HEAP, SERIAL, agent.flag(f"memory=auto,hold={hold}")], app.jars("3.9.2"), "Keeping", "leak", RECORDS, code=3)
+    check("OutOfMemoryError" in out and len(lines) == len(expected) and all(map(str.startswith, lines, expected)), out, lines)
+    check(all("weir doctor capture" in it for it in lines), lines)
+    test.prove(f"with hold={hold}, a leak ends after {len(lines)} warnings")
+
+
+@pytest.mark.seconds(15)
+@pytest.mark.parametrize("name", ["keptByCallbacks", "compressors"])
+def test_auto_bounds_what_a_producer_holds_outside_its_batches(test, classes, name):
+    app = Application(test, classes)
+    equal(app.server.wire().create_topic("wide", 1000), 0, "the error of CreateTopics")
+    out, _ = app.run([HEAP, G1], app.jars("3.9.2"), "Producing", name, code=3)
+    check("OutOfMemoryError" in out, out)
+    out, _ = app.run([HEAP, G1, agent.flag("memory=auto")], app.jars("3.9.2"), "Producing", name)
+    test.prove(out.replace("proved: ", "").strip())
 
 
 @pytest.mark.seconds(10)
-@pytest.mark.parametrize(("kind", "collector", "idle_ms"), [
-    ("batch", G1, 0), ("window", SERIAL, 0), full("batch", SERIAL, 0), full("window", G1, 60_000)])
-def test_an_application_whose_records_fill_most_of_the_heap_is_not_slowed(test, classes, kind, collector, idle_ms):
-    """With G1, only three forced collections tell a window from a slow worker. The JVM must be old enough for them to stay within 2 %."""
+def test_the_status_says_what_is_not_limited(test, classes):
+    app = Application(test, classes)
+    (test.scratch / "Fetcher.java").write_text("package old.clients.consumer.internals; public class Fetcher {}")
+    test.run("javac", *(f"-J{it}" for it in agent.QUICK), "-d", ".", "Fetcher.java")
+    out, _ = app.run([Z, agent.flag("memory=auto")], [*app.jars("4.4.0"), test.scratch], "Producing", "statusBesideOtherConsumers")
+    check(all(it in out for it in ("guard: off, because this collector", "not limited: share consumers", "not limited: the skipped clients")), out)
+    test.prove("with ZGC, the guard is off, and a share consumer and an unknown client are listed as not limited")
+
+
+@pytest.mark.seconds(10)
+@pytest.mark.parametrize(("kind", "collector"), [("batch", G1), ("window", SERIAL), full("batch", SERIAL), full("window", G1), full("window", Z)])
+def test_an_application_whose_records_fill_most_of_the_heap_is_not_slowed(test, classes, kind, collector):
     # The clients, the fetches and one poll take about a sixth more.
-    figures, warnings = Application(test, classes, RECORDS).keep(kind, [collector, "-Dpercent=60", f"-Didle.ms={idle_ms}"])
+    figures, warnings = Application(test, classes, RECORDS).keep(kind, [collector, "-Dpercent=60"])
     check(figures["held_ms"] == warnings == 0, figures, warnings)

@@ -42,7 +42,6 @@ public final class Keeping {
         settings.put("group.id", UUID.randomUUID().toString());
         settings.put("auto.offset.reset", "earliest");
         watchCollections();
-        Thread.sleep(Long.getLong("idle.ms", 0));
         Consumer<byte[]> application = application(args[0]);
         KafkaConsumer<byte[], byte[]> consumer = new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer());
         consumer.subscribe(Collections.singleton("kept"), new ConsumerRebalanceListener() {
@@ -78,6 +77,8 @@ public final class Keeping {
         switch (kind) {
             case "worker":
                 startWorker();
+                return KEPT::add;
+            case "leak":
                 return KEPT::add;
             case "batch":
                 return value -> {

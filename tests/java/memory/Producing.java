@@ -210,6 +210,46 @@ public final class Producing {
         return "the guard drops a producer's cached buffers before it measures the heap";
     }
 
+    /** As those of Spring's KafkaTemplate, the callbacks refer to objects that are many times the size of the records in their batches. */
+    static String keptByCallbacks() throws Exception {
+        Stalled stalled = new Stalled();
+        int records = 0;
+        while (true) {
+            byte[] original = new byte[1000];
+            if (stalled.producer.send(record(100), (metadata, failure) -> Arrays.fill(original, (byte) 0)).isDone()) {
+                break;
+            }
+            records++;
+        }
+        check(records * 1000L > Runtime.getRuntime().maxMemory() / 2, "the producer waits after only " + records + " records");
+        stalled.resume();
+        stalled.producer.close();
+        return "a producer waits when its callbacks hold " + records + " records of 1 kB";
+    }
+
+    /** Each open batch has its own compressor. */
+    static String compressors() throws Exception {
+        try (KafkaProducer<byte[], byte[]> producer = producer("compression.type", "lz4", "linger.ms", "60000")) {
+            List<Future<?>> sent = new ArrayList<>();
+            for (int partition = 0; partition < 1000; partition++) {
+                sent.add(producer.send(new ProducerRecord<>("wide", partition, null, new byte[200])));
+            }
+            producer.flush();
+            awaitAll(sent);
+        }
+        return "a compressing producer writes to 1,000 partitions";
+    }
+
+    static String statusBesideOtherConsumers() throws Exception {
+        Class.forName("old.clients.consumer.internals.Fetcher");
+        SETTINGS.put("group.id", "shared");
+        SETTINGS.put("key.deserializer", ByteArrayDeserializer.class);
+        SETTINGS.put("value.deserializer", ByteArrayDeserializer.class);
+        Class.forName("org.apache.kafka.clients.consumer.KafkaShareConsumer").getConstructor(Properties.class).newInstance(SETTINGS);
+        bean("MemoryLimitBytes");
+        return (String) ManagementFactory.getPlatformMBeanServer().getAttribute(new ObjectName("weir:type=Agent"), "Status");
+    }
+
     /** Prints the bytes that a stalled producer has accepted, and tries again for each line of the input. */
     static String onDemand() throws Exception {
         Stalled stalled = new Stalled();

@@ -51,6 +51,13 @@ public abstract class ClientPart extends Part {
             .distinct().sorted(Collections.reverseOrder()).limit(MAX_ROWS).forEach(lines::add);
     }
 
+    /** For a part that applies the limit. It follows {@link #describe}. */
+    protected final void describeUnlimited(List<String> lines) {
+        if (!skipped().isEmpty()) {
+            lines.add("  not limited: the skipped clients");
+        }
+    }
+
     private List<Site> skipped() {
         return patcher.sites().stream().filter(site -> site.failure() != null).collect(Collectors.toList());
     }

@@ -23,6 +23,7 @@ public final class Main {
         "",
         "OPTIONS, separated by commas:",
         "  memory=SIZE|auto|off   bound a broker, or an application's consumers and producers; auto follows the heap",
+        "  hold=DURATION|off      how long consumers wait for a full heap in which nothing is freed, such as 30s (default 5m)",
         "  window=SIZE|off        the most heap bytes in one system call (default up to " + (new Options("").windowBytes() >> 20) + "MiB)",
         "  requests=SIZE|off      record a broker's requests and remote reads from this size (default 1MiB)",
         "  heap=SIZE|off          limit only a broker's requests and remote reads (default: the value of memory)",

@@ -6,9 +6,9 @@ import java.util.Map;
 import java.util.function.Supplier;
 import javax.management.JMException;
 import javax.management.ObjectName;
-import weir.agent.MemoryProbe;
 import weir.agent.application.consumers.SoftLimitPart;
 import weir.agent.application.memory.GuardPart;
+import weir.agent.application.memory.Limit;
 import weir.agent.application.memory.MemoryPart;
 import weir.agent.application.producers.ProducersPart;
 import weir.agent.broker.HeapPart;
@@ -21,16 +21,18 @@ final class Bean implements AgentMXBean {
     private final WindowPart window;
     private final RequestsPart requests;
     private final HeapPart heap;
+    private final Limit limit;
     private final SoftLimitPart consumers;
     private final ProducersPart producers;
     private final GuardPart guard;
     private final Supplier<String> status;
 
-    Bean(WindowPart window, RequestsPart requests, HeapPart heap, SoftLimitPart consumers, ProducersPart producers, GuardPart guard,
-            Supplier<String> status) {
+    Bean(WindowPart window, RequestsPart requests, HeapPart heap, Limit limit, SoftLimitPart consumers, ProducersPart producers,
+            GuardPart guard, Supplier<String> status) {
         this.window = window;
         this.requests = requests;
         this.heap = heap;
+        this.limit = limit;
         this.consumers = consumers;
         this.producers = producers;
         this.guard = guard;
@@ -92,7 +94,7 @@ final class Bean implements AgentMXBean {
 
     @Override
     public long getMemoryLimitBytes() {
-        return MemoryProbe.limitBytes;
+        return limit.bytes();
     }
 
     @Override

@@ -27,6 +27,7 @@ public final class Controller implements Consumer<String> {
     private final WindowPart window;
     private final RequestsPart requests;
     private final HeapPart heap;
+    private final Limit limit = new Limit();
     private final SoftLimitPart consumers;
     private final ProducersPart producers;
     private final GuardPart guard;
@@ -46,10 +47,9 @@ public final class Controller implements Consumer<String> {
         SharedTraffic traffic = new SharedTraffic(jvm, broker);
         requests = new RequestsPart(traffic);
         heap = new HeapPart(traffic);
-        Limit limit = new Limit();
         consumers = new SoftLimitPart(jvm, limit);
         producers = new ProducersPart(jvm, limit);
-        guard = new GuardPart(limit, producers::dropCaches);
+        guard = new GuardPart(limit, () -> consumers.countedBytes() + producers.heldBytes(), producers::dropCaches);
         kafkaParts = Arrays.asList(requests, heap, new SizesPart(jvm, broker, heap::budget),
             new MemoryPart(limit, broker::runs, () -> heap.budget().limitBytes()), consumers, producers, guard, new WrongPortPart(jvm));
         parts.add(window);
@@ -121,7 +121,7 @@ public final class Controller implements Consumer<String> {
         try {
             // Creating the MBean server would fix its builder and the log manager before the application has chosen them.
             if (beanPending && !MBeanServerFactory.findMBeanServer(null).isEmpty()) {
-                bean = new Bean(window, requests, heap, consumers, producers, guard, this::status).register();
+                bean = new Bean(window, requests, heap, limit, consumers, producers, guard, this::status).register();
                 beanPending = false;
             }
         } catch (Exception | LinkageError e) {

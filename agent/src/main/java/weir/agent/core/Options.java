@@ -1,6 +1,7 @@
 package weir.agent.core;
 
 import java.util.Locale;
+import java.util.concurrent.TimeUnit;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
@@ -11,11 +12,13 @@ public final class Options {
     public static final long MIN_MEMORY_BYTES = 2 << 20;
     private static final long MAX_LIMIT_BYTES = 1L << 40;
     private static final Pattern SIZE = Pattern.compile("\\+?([0-9]{1,18})\\s*(?:b|([kmgt])(ib|b)?)?");
+    private static final Pattern DURATION = Pattern.compile("([0-9]{1,6})([smh])");
     private boolean setsWindow;
     private int windowBytes = 1 << 20;
     private int requestBytes = 1 << 20;
     private long heapBytes;
     private long memoryBytes;
+    private long holdMs = TimeUnit.MINUTES.toMillis(5);
     private boolean isHeapAuto;
     private boolean isMemoryAuto;
 
@@ -31,6 +34,7 @@ public final class Options {
             isHeapAuto = running.isHeapAuto;
             memoryBytes = running.memoryBytes;
             isMemoryAuto = running.isMemoryAuto;
+            holdMs = running.holdMs;
         }
         boolean setsHeap = false;
         for (String option : text.isEmpty() ? new String[0] : text.split(",", -1)) {
@@ -48,9 +52,11 @@ public final class Options {
                 isHeapAuto = isMemoryAuto && !setsHeap;
                 memoryBytes = isMemoryAuto ? autoBytes() : size(option, MIN_MEMORY_BYTES, MAX_LIMIT_BYTES);
                 heapBytes = setsHeap ? heapBytes : memoryBytes;
+            } else if (option.startsWith("hold=")) {
+                holdMs = option.equals("hold=off") ? 0 : durationMs(option);
             } else {
                 throw new IllegalArgumentException(
-                    "unknown option '" + Text.escape(option) + "': use memory=SIZE,window=SIZE,requests=SIZE,heap=SIZE");
+                    "unknown option '" + Text.escape(option) + "': use memory=SIZE,window=SIZE,requests=SIZE,heap=SIZE,hold=DURATION");
             }
         }
     }
@@ -89,6 +95,11 @@ public final class Options {
         return memoryBytes;
     }
 
+    /** How long the guard holds an application's consumers while it frees nothing, or 0 for no guard. */
+    public long holdMs() {
+        return holdMs;
+    }
+
     /** The bytes of a size, or -1. 32MiB and the JVM's 32m are powers of 1,024, and 32MB is a power of 1,000. */
     public static long parseSize(String text) {
         Matcher size = SIZE.matcher(text.toLowerCase(Locale.ROOT));
@@ -116,6 +127,15 @@ public final class Options {
         }
         throw new IllegalArgumentException("invalid option '" + Text.escape(option) + "': use a size of " + inUnits(minBytes)
             + " to " + inUnits(maxBytes) + ", " + (option.startsWith("memory=") ? "auto " : "") + "or off");
+    }
+
+    private static long durationMs(String option) {
+        Matcher duration = DURATION.matcher(option.substring(option.indexOf('=') + 1));
+        long number = duration.matches() ? Long.parseLong(duration.group(1)) : 0;
+        if (number == 0) {
+            throw new IllegalArgumentException("invalid option '" + Text.escape(option) + "': use a time such as 30s, 5m or 2h, or off");
+        }
+        return number * 1000 * (long) Math.pow(60, "smh".indexOf(duration.group(2)));
     }
 
     private static String inUnits(long bytes) {

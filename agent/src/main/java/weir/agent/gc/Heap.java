@@ -11,7 +11,7 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
 
-/** Measures the heap after each collection, and forces one. Only {@link #collect} is thread-safe. */
+/** Measures the heap after each collection, and forces one. It is not thread-safe. */
 public final class Heap {
     /** These stop the application and leave no garbage. */
     private static final List<String> FULL_COLLECTORS = Arrays.asList("MarkSweepCompact", "PS MarkSweep", "G1 Old Generation");
@@ -19,6 +19,7 @@ public final class Heap {
     private final List<GarbageCollectorMXBean> collectors = new ArrayList<>(ManagementFactory.getGarbageCollectorMXBeans());
     private final List<MemoryPoolMXBean> pools = new ArrayList<>(ManagementFactory.getMemoryPoolMXBeans());
     private final long[] counts;
+    private boolean isExplicitFull = true;
 
     public Heap() {
         // These count pauses within a concurrent cycle, which leave the young garbage in place.
@@ -63,18 +64,19 @@ public final class Heap {
         return takeSample();
     }
 
-    /** Returns whether a collection has run. It tries the cheapest request first. */
-    public boolean collect() {
-        long before = totalCount();
-        System.gc();
-        if (totalCount() == before) {
-            Collector.collect();
+    /** Returns whether a collection has run that leaves no garbage. Flags can disable System.gc, or make it concurrent. */
+    public boolean collectFully() {
+        if (isExplicitFull) {
+            long before = fullCount();
+            System.gc();
+            isExplicitFull = fullCount() != before;
         }
-        return totalCount() != before || Collector.collectFully();
+        return isExplicitFull || Collector.collectFully();
     }
 
-    private long totalCount() {
-        return collectors.stream().mapToLong(GarbageCollectorMXBean::getCollectionCount).sum();
+    private long fullCount() {
+        return collectors.stream().filter(collector -> FULL_COLLECTORS.contains(collector.getName()))
+            .mapToLong(GarbageCollectorMXBean::getCollectionCount).sum();
     }
 
     /** The heap at the end of a collector's last collection. */

@@ -1,5 +1,7 @@
 package weir.agent.core;
 
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
 import java.math.BigInteger;
 import java.util.Random;
 import org.junit.jupiter.api.Test;
@@ -27,6 +29,17 @@ final class OptionsTest {
             } catch (IllegalArgumentException e) {
                 assert e.getMessage().contains("'" + text + "'") : e;
             }
+        }
+    }
+
+    @Test
+    void holdIsATimeOrOffAndStaysUntilItIsNamed() {
+        assert new Options("memory=auto").holdMs() == 300_000 && new Options("hold=off").holdMs() == 0;
+        assert new Options("hold=10s").holdMs() == 10_000 && new Options("hold=999999h").holdMs() == 999_999 * 3_600_000L;
+        assert new Options("memory=auto", new Options("hold=2m")).holdMs() == 120_000;
+        for (String text : new String[] {"hold", "hold=", "hold=10", "hold=0s", "hold=-1s", "hold=1.5m", "hold=5MiB", "hold=9999999h"}) {
+            String message = assertThrows(IllegalArgumentException.class, () -> new Options(text)).getMessage();
+            assert message.contains("'" + text + "'") : message;
         }
     }
 

@@ -78,8 +78,12 @@ final class Account {
 
     /** The share with which nothing would be lowered. First fetches count, or the first consumers to start would take the whole limit. */
     long demandBytes(long nowMs) {
-        long wantedBytes = (long) backlogs * settings.partitionBytes * 3 / 2 + 2 * pollBytes + probeBytes;
+        long wantedBytes = fetchDemandBytes() + 2 * pollBytes;
         return Math.max(usedBytes(), nowMs - activeMs > STALL_MS ? 0 : wantedBytes);
+    }
+
+    long fetchDemandBytes() {
+        return (long) backlogs * settings.partitionBytes * 3 / 2 + probeBytes;
     }
 
     /** The guide's sizing rule. */

@@ -110,8 +110,14 @@ final class LimitedConsumer {
     long usedBytes() throws ReflectiveOperationException {
         long arrivingBytes = arrivingBytes();
         synchronized (shares) {
-            long polledBytes = queuedRecords * account.recordBytes + (lastRecord.get() == null ? 0 : account.pollBytes);
-            return account.heldBytes + arrivingBytes + polledBytes;
+            return countedBytes() - account.arrivingBytes + arrivingBytes + queuedRecords * account.recordBytes;
+        }
+    }
+
+    /** The same as of the last count, and without the records in the queues of Kafka Streams, which no share bounds. */
+    long countedBytes() {
+        synchronized (shares) {
+            return account.heldBytes + account.arrivingBytes + (lastRecord.get() == null ? 0 : account.pollBytes);
         }
     }
 

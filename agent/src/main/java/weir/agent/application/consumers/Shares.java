@@ -16,6 +16,9 @@ import java.util.WeakHashMap;
 final class Shares {
     private static final int MIB = 1 << 20;
 
+    /** Whether a poll may also use the half of its share that the fetches do not want. Under memory=auto, nothing else needs it. */
+    boolean pollsTakeRest;
+
     /** The setting, and the part of it that the producers and the heap leave. */
     private long limitBytes;
     private long availableBytes;
@@ -61,7 +64,9 @@ final class Shares {
      */
     long extendPoll(Account account, long bytes, long nowMs) {
         long stepBytes = Math.max(Math.max(MIB, 2 * bytes), account.pollBytes);
-        account.pollBytes = Math.max(bytes, Math.min(stepBytes, share(account, nowMs).bytes / 2));
+        long shareBytes = share(account, nowMs).bytes;
+        long maxBytes = Math.max(shareBytes / 2, pollsTakeRest ? shareBytes - Math.max(account.heldBytes, account.fetchDemandBytes()) : 0);
+        account.pollBytes = Math.max(bytes, Math.min(stepBytes, maxBytes));
         return account.pollBytes;
     }
 

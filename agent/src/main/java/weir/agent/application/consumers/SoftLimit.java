@@ -47,9 +47,18 @@ final class SoftLimit implements Handler, SoftLimitMXBean {
         }
     }
 
+    long countedBytes() {
+        long bytes = 0;
+        for (LimitedConsumer consumer : openConsumers()) {
+            bytes += consumer.countedBytes();
+        }
+        return bytes;
+    }
+
     private void rebalance() {
         synchronized (shares) {
-            long bytes = shared.bytes();
+            long bytes = shared.settingBytes();
+            shares.pollsTakeRest = shared.isAuto();
             if (bytes > 0) {
                 shared.claimForFetches(shares.usedBytes(), shares.demandBytes(Clock.nowMs()));
                 shares.resize(bytes, shared.forFetches());
@@ -80,7 +89,7 @@ final class SoftLimit implements Handler, SoftLimitMXBean {
             consumers.put(key, new LimitedConsumer(shares, () -> shared.bytes() > 0 ? "memory" : "-Dweir.memory", caller));
             registerBean();
             Fetchers.log(caller, "info", "Lowering fetch sizes to a share of " + (shared.bytes() > 0 ? "memory=" : "weir.memory=")
-                + getLimitBytes() + ", a soft limit for all consumers");
+                + (shared.isAuto() ? "auto" : getLimitBytes()) + ", a soft limit for all consumers");
         }
         if (hook == Hook.REQUESTS) {
             sweep();

@@ -1,6 +1,7 @@
 package weir.agent.application.consumers;
 
 import java.lang.instrument.Instrumentation;
+import java.util.Arrays;
 import java.util.List;
 import java.util.concurrent.atomic.AtomicReference;
 import weir.agent.application.ClientPart;
@@ -14,12 +15,15 @@ public final class SoftLimitPart extends ClientPart {
     private static final String LIMIT = "weir.memory";
     /** It is set while the limit applies. The doctor reads it, and so does the own copy of this part in an older weir-consumer.jar. */
     public static final String APPLIED = "weir.memory.soft.bytes";
+    private static final String SHARE_CONSUMER = ".clients.consumer.internals.ShareConsumerImpl";
 
+    private final Instrumentation jvm;
     private final Limit shared;
     private final AtomicReference<SoftLimit> limit = new AtomicReference<>();
 
     public SoftLimitPart(Instrumentation jvm, Limit shared) {
         super("consumers", jvm, Feature.CONSUMERS);
+        this.jvm = jvm;
         this.shared = shared;
     }
 
@@ -27,6 +31,12 @@ public final class SoftLimitPart extends ClientPart {
     public long usedBytes() {
         SoftLimit active = limit.get();
         return active == null ? 0 : active.getUsedBytes();
+    }
+
+    /** The fetches and the last polls that are in the heap. It does not call Kafka, so any thread may ask. */
+    public long countedBytes() {
+        SoftLimit active = limit.get();
+        return active == null ? 0 : active.countedBytes();
     }
 
     @Override
@@ -67,7 +77,9 @@ public final class SoftLimitPart extends ClientPart {
 
     @Override
     protected String workingState() {
-        return "soft limit of " + System.getProperty(APPLIED) + " bytes" + (limit.get() == null ? ", applied by weir-consumer.jar" : "");
+        SoftLimit active = limit.get();
+        return "soft limit of "
+            + (active == null ? System.getProperty(APPLIED) + " bytes, applied by weir-consumer.jar" : active.getLimitBytes() + " bytes");
     }
 
     @Override
@@ -75,6 +87,7 @@ public final class SoftLimitPart extends ClientPart {
         SoftLimit active = limit.get();
         if (active != null) {
             active.tick();
+            System.setProperty(APPLIED, Long.toString(active.getLimitBytes()));
         }
     }
 
@@ -83,7 +96,11 @@ public final class SoftLimitPart extends ClientPart {
         SoftLimit active = limit.get();
         if (active != null) {
             lines.add("  fetched bytes=" + active.getUsedBytes() + " consumers=" + active.getConsumers());
+            if (Arrays.stream(jvm.getAllLoadedClasses()).anyMatch(type -> type.getName().endsWith(SHARE_CONSUMER))) {
+                lines.add("  not limited: share consumers");
+            }
         }
         super.describe(lines);
+        describeUnlimited(lines);
     }
 }

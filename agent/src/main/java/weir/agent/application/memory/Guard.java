@@ -1,84 +1,97 @@
 package weir.agent.application.memory;
 
 import java.io.IOException;
-import java.lang.management.ManagementFactory;
 import java.nio.file.Files;
 import java.nio.file.Paths;
-import java.util.Map;
-import java.util.WeakHashMap;
-import weir.agent.application.memory.GuardPolicy.Collection;
+import java.util.function.LongSupplier;
 import weir.agent.core.Clock;
 import weir.agent.gc.Collector;
 import weir.agent.gc.Heap;
-import weir.agent.hook.Boundary;
-import weir.agent.hook.Feature;
 import weir.agent.hook.Handler;
 import weir.agent.hook.Hook;
 
-/** Applies the {@link GuardPolicy} to this JVM's heap. It runs on the application's threads. */
+/**
+ * Applies the {@link HeapPolicy} to this JVM's heap. A forced collection runs on the thread that needs its result, so a poll is late and
+ * not empty. Its lock is held meanwhile, which costs nothing because the collection stops all threads.
+ */
 final class Guard implements Handler {
-    /** Whatever the policy says, the consumers together deliver a thousandth of the heap in each minute. */
-    private static final double TRICKLE_MS_PER_HEAP = 1000 * 60_000.0;
-    private static final long MAX_SAVED_TRICKLE_MS = 300_000;
+    /** A measurement calls the JVM several times. Small polls and batches share one, for this time or for this part of the heap. */
+    private static final long MEASUREMENT_MS = 10;
+    private static final int MEASUREMENTS_PER_HEAP = 1024;
 
     private final Limit limit;
+    private final LongSupplier clientBytes;
     private final Runnable beforeCollection;
-    /** Each consumer that has been held has its own part of the trickle, so a backlog does not stop a quiet consumer beside it. */
-    private final Map<Object, Trickle> trickles = new WeakHashMap<>();
-    /** These are null until the first poll, because the application may load its caches before it. */
+    private final long maxHoldMs;
+    /** These are null until a client runs, because the application may load its caches before that. */
     private Heap heap;
-    private CollectionBudget budget;
-    private GuardPolicy policy;
+    private HeapPolicy policy;
+    private long usedBytes;
+    private long measuredMs;
+    private long unmeasuredBytes;
     private boolean hasWarned;
 
-    Guard(Limit limit, Runnable beforeCollection) {
+    Guard(Limit limit, LongSupplier clientBytes, Runnable beforeCollection, long maxHoldMs) {
         this.limit = limit;
+        this.clientBytes = clientBytes;
         this.beforeCollection = beforeCollection;
+        this.maxHoldMs = maxHoldMs;
     }
 
     @Override
-    public Object handle(Hook hook, Object value, long bytes, Object consumer, Object argument) {
-        if (hook == Hook.GRANT) {
-            return grantBytes(consumer);
+    public synchronized Object handle(Hook hook, Object value, long bytes, Object consumer, Object argument) {
+        if (policy == null) {
+            heap = new Heap();
+            policy = new HeapPolicy(heap.capacityBytes(), Collector.usedBytes(), heap.isConcurrent() ? 0 : maxHoldMs);
+            measure();
         }
-        delivered(consumer, bytes);
-        return value;
-    }
-
-    private synchronized long grantBytes(Object consumer) {
-        try {
-            long nowMs = Clock.nowMs();
-            if (policy == null) {
-                heap = new Heap();
-                budget = new CollectionBudget(nowMs - ManagementFactory.getRuntimeMXBean().getUptime());
-                policy = new GuardPolicy(budget, heap.capacityBytes(), Collector.usedBytes(), heap.isConcurrent());
-            } else if (!policy.isCollecting()) {
-                measure(false, nowMs);
-            }
-            long bytes = policy.grantBytes(Collector::usedBytes, nowMs);
-            limit.setFreeBytes(policy.freeBytes());
-            if (policy.takeCollection()) {
-                startCollection(nowMs);
-            }
-            if (policy.isHolding() && !hasWarned) {
-                warn();
-            }
-            Trickle trickle = bytes > 0 ? trickles.get(consumer) : trickles.computeIfAbsent(consumer, key -> new Trickle(nowMs));
-            return trickle == null ? bytes : trickle.grantBytes(bytes, nowMs);
-        } catch (VirtualMachineError e) {
-            // A poll could not allocate its records either.
-            return 0;
-        }
-    }
-
-    private synchronized void delivered(Object consumer, long bytes) {
-        if (policy != null) {
+        unmeasuredBytes += bytes;
+        if (hook == Hook.DELIVERED) {
             policy.delivered(bytes);
-            Trickle trickle = trickles.get(consumer);
-            if (trickle != null && trickle.isInUse) {
-                trickle.spentUntilMs += bytes / trickleBytesPerMs();
-            }
+            return value;
+        } else if (hook == Hook.PRODUCING) {
+            policy.produced(bytes);
         }
+        try {
+            if (unmeasuredBytes >= policy.capacityBytes() / MEASUREMENTS_PER_HEAP || Clock.nowMs() - measuredMs >= MEASUREMENT_MS) {
+                measure();
+            }
+        } catch (OutOfMemoryError e) {
+            // A hold must not end because the heap is too full to be measured.
+        }
+        return hook == Hook.GRANT ? (Object) policy.grantBytes(usedBytes) : value;
+    }
+
+    /** Runs on the agent's thread, which prints the warnings. It also measures for the producers that are waiting. */
+    void tick() {
+        String heapText;
+        boolean givesUp;
+        synchronized (this) {
+            if (policy == null) {
+                return;
+            }
+            measure();
+            givesUp = policy.isHoldInVain(Clock.nowMs());
+            if (!givesUp && (hasWarned || heldMs() == 0)) {
+                return;
+            }
+            heapText = (policy.liveBytes() >> 20) + " of " + (policy.capacityBytes() >> 20) + " MiB after the last collection";
+        }
+        if (!hasWarned) {
+            warn("the heap is nearly full of something other than fetches (" + heapText + "), probably of records that the application "
+                + "keeps, so its consumers wait until it frees memory");
+            hasWarned = true;
+        }
+        if (givesUp) {
+            // The warning comes first, because the heap may run out right after the hold.
+            warn("the application has freed no memory in " + maxHoldMs / 1000 + " s (" + heapText + "), so its clients continue without a "
+                + "limit, and the heap may run out");
+            giveUp();
+        }
+    }
+
+    long maxHoldMs() {
+        return maxHoldMs;
     }
 
     synchronized boolean isHolding() {
@@ -86,66 +99,59 @@ final class Guard implements Handler {
     }
 
     synchronized long heldMs() {
-        return policy == null ? 0 : policy.heldMs();
+        return policy == null ? 0 : policy.heldMs(Clock.nowMs());
     }
 
     synchronized long collectionMs() {
-        return policy == null ? 0 : budget.totalMs();
+        return policy == null ? 0 : policy.collectionMs();
     }
 
-    /** Null before the first poll. */
+    /** Null until a client runs. */
     synchronized String row() {
-        return policy == null ? null : "collected bytes=" + policy.liveBytes() + " ceiling=" + policy.ceilingBytes() + " holding="
-            + policy.isHolding() + " held_ms=" + policy.heldMs() + " forced=" + budget.count() + " forced_ms=" + budget.totalMs();
+        return policy == null ? null : "collected bytes=" + policy.liveBytes() + " ceiling=" + policy.thresholdBytes() + " holding="
+            + policy.isHolding() + " held_ms=" + heldMs() + " forced=" + policy.collections() + " forced_ms=" + collectionMs()
+            + " given_up=" + policy.hasGivenUp();
     }
 
-    private void measure(boolean isForced, long nowMs) {
-        Heap.Sample sample = heap.takeSample();
-        if (sample != null) {
-            Collection kind = isForced ? Collection.FORCED : sample.isFull ? Collection.FULL : Collection.PARTIAL;
-            policy.collected(kind, sample.liveBytes, heap.capacityBytes(), nowMs);
+    private synchronized void giveUp() {
+        if (policy.isHolding()) {
+            policy.giveUp(Clock.nowMs());
+            measure();
         }
     }
 
-    /** A concurrent collection can take longer than a poll's timeout, so it has its own thread. */
-    private void startCollection(long nowMs) {
-        try {
-            Thread thread = new Thread(this::collect, "weir-agent-gc");
-            thread.setDaemon(true);
-            thread.start();
-        } catch (VirtualMachineError e) {
-            policy.endCollection(0, nowMs);
-        }
-    }
-
-    private void collect() {
-        long startMs = Clock.nowMs();
-        long durationMs = 0;
-        try {
+    /** Passes the latest collection to the policy, and its limits to the clients. */
+    private void measure() {
+        long nowMs = Clock.nowMs();
+        report(heap.takeSample(), false, nowMs);
+        usedBytes = Collector.usedBytes();
+        if (policy.wantsCollection(usedBytes, limit.wantedBytes(), nowMs)) {
             beforeCollection.run();
-            boolean hasRun = heap.collect();
-            durationMs = Clock.nowMs() - startMs;
-            synchronized (this) {
-                measure(hasRun, Clock.nowMs());
+            long startMs = Clock.nowMs();
+            boolean isFull = false;
+            try {
+                isFull = heap.collectFully();
+            } finally {
+                nowMs = Clock.nowMs();
+                policy.forced(startMs, nowMs);
             }
-        } catch (VirtualMachineError e) {
-            // It must not reach the application's handler of uncaught exceptions.
-            durationMs = Clock.nowMs() - startMs;
-        } catch (RuntimeException | LinkageError e) {
-            Boundary.of(Feature.GUARD).fail(e);
-        } finally {
-            synchronized (this) {
-                policy.endCollection(durationMs, Clock.nowMs());
-            }
+            report(heap.takeSample(), isFull, nowMs);
+            usedBytes = Collector.usedBytes();
+        }
+        limit.follow(policy.limitBytes(), policy.fetchLimitBytes(nowMs));
+        measuredMs = nowMs;
+        unmeasuredBytes = 0;
+    }
+
+    private void report(Heap.Sample sample, boolean isForced, long nowMs) {
+        if (sample != null) {
+            policy.collected(sample.liveBytes, clientBytes.getAsLong(), isForced || sample.isFull, heap.capacityBytes(), nowMs);
         }
     }
 
-    private void warn() {
-        System.err.println("weir-agent: the heap is nearly full of something other than fetches (" + (policy.liveBytes() >> 20) + " of "
-            + (policy.capacityBytes() >> 20) + " MiB after the last collection), probably of records that the application keeps, so its "
-            + "consumers deliver less until it frees memory; to see what holds the heap, run: weir doctor capture --pid " + ownPid()
+    private static void warn(String text) {
+        System.err.println("weir-agent: " + text + "; to see what holds the heap, run: weir doctor capture --pid " + ownPid()
             + " -o evidence && weir doctor evidence");
-        hasWarned = true;
     }
 
     /** RuntimeMXBean.getName would look up the host's name. */
@@ -154,26 +160,6 @@ final class Guard implements Handler {
             return Files.readSymbolicLink(Paths.get("/proc/self")).toString();
         } catch (IOException e) {
             return "PID";
-        }
-    }
-
-    private double trickleBytesPerMs() {
-        return policy.capacityBytes() / TRICKLE_MS_PER_HEAP / Math.max(1, trickles.size());
-    }
-
-    /** One consumer's part of the trickle. */
-    private final class Trickle {
-        double spentUntilMs;
-        boolean isInUse;
-
-        Trickle(long nowMs) {
-            spentUntilMs = nowMs - MAX_SAVED_TRICKLE_MS;
-        }
-
-        long grantBytes(long policyBytes, long nowMs) {
-            isInUse = policyBytes == 0;
-            spentUntilMs = Math.max(spentUntilMs, nowMs - MAX_SAVED_TRICKLE_MS);
-            return isInUse ? (long) Math.max(0, (nowMs - spentUntilMs) * trickleBytesPerMs()) : policyBytes;
         }
     }
 }

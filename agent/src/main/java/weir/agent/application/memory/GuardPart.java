@@ -2,23 +2,30 @@ package weir.agent.application.memory;
 
 import java.util.List;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.function.LongSupplier;
 import weir.agent.MemoryProbe;
 import weir.agent.core.Options;
 import weir.agent.core.Part;
+import weir.agent.gc.Heap;
 import weir.agent.hook.Boundary;
 import weir.agent.hook.Feature;
 import weir.agent.hook.Hook;
 
-/** Turns the {@link Guard} on and off. */
+/** Turns the {@link Guard} on and off. For memory=auto, it also measures the heap while the guard holds nothing. */
 public final class GuardPart extends Part {
     private final Limit limit;
+    private final LongSupplier clientBytes;
     private final Runnable beforeCollection;
     private final AtomicReference<Guard> guard = new AtomicReference<>();
 
-    /** {@code beforeCollection} drops the buffers that Kafka only caches, which would otherwise count as kept records. */
-    public GuardPart(Limit limit, Runnable beforeCollection) {
+    /**
+     * {@code clientBytes} is what the clients have in the heap. {@code beforeCollection} drops the buffers that Kafka only caches, which
+     * would otherwise count as kept records.
+     */
+    public GuardPart(Limit limit, LongSupplier clientBytes, Runnable beforeCollection) {
         super("guard");
         this.limit = limit;
+        this.clientBytes = clientBytes;
         this.beforeCollection = beforeCollection;
     }
 
@@ -39,13 +46,13 @@ public final class GuardPart extends Part {
 
     @Override
     protected boolean isWanted(Options options) {
-        return limit.bytes() > 0;
+        return limit.bytes() > 0 && (limit.isAuto() || options.holdMs() > 0);
     }
 
     @Override
     protected void start(Options options) {
-        if (guard.get() == null) {
-            guard.set(new Guard(limit, beforeCollection));
+        if (guard.get() == null || guard.get().maxHoldMs() != options.holdMs()) {
+            guard.set(new Guard(limit, clientBytes, beforeCollection, options.holdMs()));
             Boundary.of(Feature.GUARD).open(guard.get());
             MemoryProbe.active = new GuardedProbe();
         }
@@ -55,13 +62,24 @@ public final class GuardPart extends Part {
     protected void stop() {
         MemoryProbe.active = new MemoryProbe();
         Boundary.of(Feature.GUARD).close();
-        limit.setFreeBytes(Long.MAX_VALUE);
+        limit.follow(Long.MAX_VALUE, Long.MAX_VALUE);
         guard.set(null);
     }
 
     @Override
     protected String state() {
+        Guard active = guard.get();
+        if (active == null || active.maxHoldMs() == 0) {
+            return "off";
+        } else if (new Heap().isConcurrent()) {
+            return "off, because this collector cannot measure the heap within 5 % of the time; G1, Parallel and Serial can";
+        }
         return "consumers deliver less while the heap stays full";
+    }
+
+    @Override
+    protected void tick() {
+        guard.get().tick();
     }
 
     @Override

@@ -37,7 +37,8 @@ public final class MemoryPart extends Part {
     protected void start(Options options) {
         this.options = options;
         // A broker's own clients, such as those for the metadata of remote segments, must not wait because requests fill its heap.
-        resize(isBroker.getAsBoolean() ? 0 : options.memoryBytes());
+        boolean isApplication = !isBroker.getAsBoolean();
+        resize(isApplication ? options.memoryBytes() : 0, isApplication && options.isMemoryAuto());
     }
 
     @Override
@@ -50,11 +51,12 @@ public final class MemoryPart extends Part {
 
     @Override
     protected void stop() {
-        resize(0);
+        resize(0, false);
     }
 
-    private void resize(long bytes) {
-        limit.resize(bytes);
+    /** The hard limit of the native consumers is outside the heap, so it does not follow the heap. */
+    private void resize(long bytes, boolean isAuto) {
+        limit.resize(isAuto ? Runtime.getRuntime().maxMemory() : bytes, isAuto);
         MemoryProbe.limitBytes = bytes;
     }
 
@@ -66,9 +68,12 @@ public final class MemoryPart extends Part {
     @Override
     protected void describe(List<String> lines) {
         long maxHeapBytes = Runtime.getRuntime().maxMemory();
+        if (limit.isAuto()) {
+            lines.add("  the limit follows the free heap while a client runs");
+        }
         if (MemoryProbe.nativeBytes != null) {
-            lines.add("  native bytes=" + nativeBytes());
-        } else if (limit.bytes() > maxHeapBytes / 2) {
+            lines.add("  native bytes=" + nativeBytes() + " limit=" + MemoryProbe.limitBytes);
+        } else if (!limit.isAuto() && limit.bytes() > maxHeapBytes / 2) {
             lines.add("  the limit exceeds half of this JVM's heap of " + maxHeapBytes + " bytes: use memory=auto");
         }
     }

@@ -8,6 +8,7 @@ import java.util.stream.Collectors;
 import weir.agent.application.memory.Limit;
 import weir.agent.core.Clock;
 import weir.agent.core.Members;
+import weir.agent.hook.Boundary;
 import weir.agent.hook.Handler;
 import weir.agent.hook.Hook;
 
@@ -29,8 +30,12 @@ final class Producers implements Handler {
     public Object handle(Hook hook, Object value, long timeoutMs, Object self, Object size) throws ReflectiveOperationException {
         if (hook == Hook.BATCH_FULL) {
             noteFull(self);
+        } else if (hook == Hook.ALLOCATE) {
+            // The guard takes this object's lock, so it must be called outside it.
+            Boundary.call(Hook.PRODUCING, null, (Integer) size, null, null);
+            adjust(self, (Integer) size, timeoutMs);
         } else {
-            adjust(self, hook == Hook.ALLOCATE ? (Integer) size : 0, timeoutMs);
+            adjust(self, 0, timeoutMs);
         }
         return value;
     }

@@ -82,7 +82,8 @@ public final class ProducersPart extends ClientPart {
         if (!hasWarned && producers.waits() > 0) {
             hasWarned = true;
             System.err.println("weir-agent: a producer has waited for the limit of " + limit.bytes() + " bytes before its "
-                + "buffer.memory was full; if sends fail with BufferExhaustedException, raise the option memory or max.block.ms");
+                + "buffer.memory was full; if sends fail with BufferExhaustedException, raise "
+                + (limit.isAuto() ? "-Xmx" : "the option memory") + " or max.block.ms");
         }
     }
 
@@ -93,5 +94,6 @@ public final class ProducersPart extends ClientPart {
             lines.add("  buffered bytes=" + active.heldBytes() + " producers=" + active.count() + " waits=" + active.waits());
         }
         super.describe(lines);
+        describeUnlimited(lines);
     }
 }
