@@ -19,6 +19,8 @@ mod producer;
 pub mod raw;
 mod storage;
 
+#[doc(hidden)]
+pub use admin::SeenLog;
 pub use admin::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType, QuotaEntity};
 pub use admin::{
     Admin, Broker, BrokerMemory, ClusterDescription, ConfigChange, ConfigEntry, ConfigResource, ConfigSource,

@@ -1,9 +1,12 @@
 //! Creates, lists and deletes ACLs.
 
+use std::collections::BTreeSet;
+
 use weir_protocol::messages::{
     AclCreation, CreateAclsRequest, DeleteAclsFilter, DeleteAclsRequest, DescribeAclsRequest,
 };
 
+use super::outcomes::Outcomes;
 use super::{Admin, check, entry};
 use crate::{Error, Result};
 
@@ -273,24 +276,43 @@ impl Admin {
     /// Deletes the ACLs that match any of `filters`, and returns them, sorted.
     ///
     /// # Errors
-    /// The first error of a filter; the other filters may have deleted their ACLs.
+    /// The first error of [`delete_acls_by_filter`](Self::delete_acls_by_filter); other ACLs may then be deleted.
     pub async fn delete_acls(&self, filters: &[AclFilter]) -> Result<Vec<Acl>> {
-        const CONTEXT: &str = "deleting ACLs";
-        let filters = filters.iter().map(|filter| on_the_wire!(DeleteAclsFilter, filter)).collect();
-        let request = DeleteAclsRequest { filters, ..Default::default() };
-        self.retry(CONTEXT, || async {
-            let mut deleted = Vec::new();
-            for result in self.cluster.call_any(|_| request.clone()).await?.filter_results {
-                check(CONTEXT, result.error_code, result.error_message)?;
-                for acl in &result.matching_acls {
-                    check(CONTEXT, acl.error_code, acl.error_message.clone())?;
-                    deleted.push(acl_of!(acl, acl));
-                }
+        let mut deleted = BTreeSet::new();
+        for matched in self.delete_acls_by_filter(filters).await {
+            for (acl, outcome) in matched? {
+                outcome?;
+                deleted.insert(acl);
             }
-            deleted.sort();
-            deleted.dedup();
-            Ok(deleted)
-        })
-        .await
+        }
+        Ok(Vec::from_iter(deleted))
+    }
+
+    /// Deletes the ACLs that match any of `filters`, and returns a result for each filter, in order. It has the ACLs that the
+    /// filter has matched, each with the result of its deletion.
+    pub async fn delete_acls_by_filter(&self, filters: &[AclFilter]) -> Vec<Result<Vec<(Acl, Result<()>)>>> {
+        const CONTEXT: &str = "deleting ACLs";
+        let outcomes = &Outcomes::new(0..filters.len(), &[]);
+        let attempt = |pending: Vec<usize>| async move {
+            let filters =
+                pending.iter().map(|index| on_the_wire!(DeleteAclsFilter, filters[*index])).collect();
+            let request = DeleteAclsRequest { filters, ..Default::default() };
+            let results = self.cluster.call_any(|_| request.clone()).await.map(|response| {
+                // Only its position relates a result to its filter, so none can be trusted if one is missing.
+                let is_complete = response.filter_results.len() == pending.len();
+                let mut results = response.filter_results.into_iter().filter(|_| is_complete);
+                let result = |_| {
+                    let result = entry(CONTEXT, &mut results)?;
+                    check(CONTEXT, result.error_code, result.error_message)?;
+                    let acls = result.matching_acls.into_iter();
+                    Ok(acls
+                        .map(|it| (acl_of!(it, it), check(CONTEXT, it.error_code, it.error_message)))
+                        .collect())
+                };
+                pending.iter().map(result).collect()
+            });
+            outcomes.record(&pending, results);
+        };
+        outcomes.complete(self, |_| CONTEXT.to_owned(), attempt).await.into_values().collect()
     }
 }

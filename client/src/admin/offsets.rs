@@ -2,16 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::try_join_all;
 use weir_protocol::messages::{
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic, ErrorCode, OffsetDeleteRequest,
-    OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
+    ErrorCode, OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
+    OffsetFetchRequest, OffsetFetchRequestTopic,
 };
 
-use super::{Admin, check, entry};
-use crate::cluster::{Address, retry};
+use super::outcomes::{all, in_order};
+use super::{Admin, check, entry, indexes_by_topic};
+use crate::cluster::Address;
 use crate::partition::by_topic;
-use crate::{Error, IsolationLevel, ListedOffset, OffsetSpec, Offsets, Result, TopicPartition, group};
+use crate::{
+    Error, GroupMetadata, IsolationLevel, ListedOffset, OffsetSpec, Offsets, Result, TopicPartition, group,
+};
 
 impl Admin {
     /// Looks up an offset in each partition. A partition with no record at or after its timestamp is left out.
@@ -37,136 +39,119 @@ impl Admin {
         self.cluster.list_newest(partitions).await
     }
 
-    /// Deletes each partition's records before its offset, and returns the new log start offsets.
-    ///
-    /// # Errors
-    /// `UNKNOWN_TOPIC_OR_PARTITION` or a negative offset, before anything is deleted. `OFFSET_OUT_OF_RANGE` beyond the high
-    /// watermark and `POLICY_VIOLATION` for a compacted topic; records of the other partitions may then be deleted.
-    pub async fn delete_records(
-        &self,
-        before: &[(TopicPartition, i64)],
-    ) -> Result<BTreeMap<TopicPartition, i64>> {
-        // A negative offset is rejected: the broker takes -1 to mean all records, but it is also a common value for an
-        // unknown offset.
-        if let Some((partition, offset)) = before.iter().find(|(_, offset)| *offset < 0) {
-            return Err(Error::Usage(format!("the offset {offset} for {partition} is negative")));
-        }
-        let before = &distinct(before)?;
-        let partitions: Vec<_> = before.keys().copied().cloned().collect();
-        let at_leader = |leader, partitions: Vec<TopicPartition>| {
-            self.delete_records_at(
-                leader,
-                partitions.into_iter().map(|it| (it.clone(), before[&it])).collect(),
-            )
-        };
-        Ok(self.at_leaders("deleting records", &partitions, at_leader).await?.into_iter().flatten().collect())
-    }
-
-    /// Runs `attempt` for each leader of `partitions` with the partitions that it leads. A retry repeats all attempts.
-    pub(super) async fn at_leaders<T, F: Future<Output = Result<T>>>(
-        &self,
-        operation: &str,
-        partitions: &[TopicPartition],
-        attempt: impl Fn(Address, Vec<TopicPartition>) -> F,
-    ) -> Result<Vec<T>> {
-        self.require_partitions(partitions.iter().collect()).await?;
-        self.forget_topics();
-        let topics: BTreeSet<_> = partitions.iter().map(|partition| partition.topic.clone()).collect();
-        retry(self.cluster.config(), operation, || async {
-            let metadata = self.cluster.refresh(&topics, false).await?;
-            let mut by_leader: BTreeMap<Address, Vec<_>> = BTreeMap::new();
-            for partition in partitions {
-                by_leader.entry(metadata.leader(partition)?.1.clone()).or_default().push(partition.clone());
-            }
-            try_join_all(by_leader.into_iter().map(|(leader, led)| attempt(leader, led))).await
-        })
-        .await
-    }
-
-    async fn delete_records_at(
-        &self,
-        leader: Address,
-        before: Vec<(TopicPartition, i64)>,
-    ) -> Result<Vec<(TopicPartition, i64)>> {
-        let partitions = before.iter().map(|(partition, offset)| {
-            let (partition_index, offset) = (partition.partition, *offset);
-            (
-                partition.topic.clone(),
-                DeleteRecordsPartition { partition_index, offset, ..Default::default() },
-            )
-        });
-        let topics = (by_topic(partitions).into_iter())
-            .map(|(name, partitions)| DeleteRecordsTopic { name, partitions, ..Default::default() })
-            .collect();
-        let request =
-            DeleteRecordsRequest { topics, timeout_ms: self.broker_timeout_ms(), ..Default::default() };
-        let response = self.cluster.call(&leader, |_| request).await?;
-        let found: BTreeMap<_, _> = (response.topics.iter())
-            .flat_map(|topic| {
-                topic.partitions.iter().map(|result| ((&*topic.name, result.partition_index), result))
-            })
-            .collect();
-        let start_offset = |(partition, offset): &(TopicPartition, i64)| {
-            let context = format!("deleting the records of {partition} before offset {offset}");
-            let result = entry(&context, found.get(&(&*partition.topic, partition.partition)))?;
-            check(&context, result.error_code, None)?;
-            Ok((partition.clone(), result.low_watermark))
-        };
-        before.iter().map(start_offset).collect()
-    }
-
     /// All committed offsets of a group. A group that does not exist has none.
     pub async fn group_offsets(&self, group_id: &str) -> Result<Offsets> {
         group::offsets::fetch(&self.cluster, group_id, None, false).await
+    }
+
+    /// The committed offset of each partition, or `None` if the coordinator states that it has none.
+    #[doc(hidden)]
+    pub async fn group_offsets_in(
+        &self,
+        group_id: &str,
+        partitions: &[TopicPartition],
+    ) -> Result<BTreeMap<TopicPartition, Option<i64>>> {
+        let operation = &format!("fetching the offsets of group {group_id:?}");
+        let attempt = |coordinator: Address, pending: Vec<TopicPartition>| async move {
+            let topic = |(name, partition_indexes)| OffsetFetchRequestTopic {
+                name,
+                partition_indexes,
+                ..Default::default()
+            };
+            let topics = Some(indexes_by_topic(&pending).map(topic).collect());
+            let request = OffsetFetchRequest { group_id: group_id.to_owned(), topics, ..Default::default() };
+            let response = self.cluster.call(&coordinator, |_| request).await?;
+            check(operation, response.error_code, None)?;
+            let entries = (response.topics.iter())
+                .flat_map(|topic| topic.partitions.iter().map(|it| (&topic.name, it.partition_index, it)));
+            Ok(in_order(operation, &pending, entries, |context, _, it| {
+                check(context, it.error_code, None).map(|()| Some(it.committed_offset).filter(|it| *it >= 0))
+            }))
+        };
+        all(self.at_coordinator_by_partition(group_id, operation, partitions, attempt).await)
     }
 
     /// Commits offsets for a group that has no members, creating the group if necessary. The offsets are not compared with
     /// the partitions' logs.
     ///
     /// # Errors
-    /// `UNKNOWN_TOPIC_OR_PARTITION` or a negative offset, before anything is committed. `UNKNOWN_MEMBER_ID` while the group has
-    /// members.
+    /// The first error of [`alter_group_offsets_by_partition`](Self::alter_group_offsets_by_partition); the offsets of the
+    /// other partitions may then be committed.
     pub async fn alter_group_offsets(&self, group_id: &str, offsets: &Offsets) -> Result<()> {
+        all(self.alter_group_offsets_by_partition(group_id, offsets).await?).map(drop)
+    }
+
+    /// As [`alter_group_offsets`](Self::alter_group_offsets), with each partition's result, such as `UNKNOWN_MEMBER_ID` while
+    /// the group has members.
+    ///
+    /// # Errors
+    /// `UNKNOWN_TOPIC_OR_PARTITION` or a negative offset, among others. After an outer error, nothing is committed.
+    pub async fn alter_group_offsets_by_partition(
+        &self,
+        group_id: &str,
+        offsets: &Offsets,
+    ) -> Result<BTreeMap<TopicPartition, Result<()>>> {
         self.require_partitions(offsets.keys().collect()).await?;
-        group::offsets::commit(&self.cluster, group_id, offsets).await.map_err(|error| match error.code() {
-            Some(code @ ErrorCode::UNKNOWN_MEMBER_ID) => {
-                let context = format!("changing the offsets of group {group_id:?}");
-                Error::broker(context, code, Some("the group has members; stop them first".to_owned()))
-            }
-            _ => error,
-        })
+        group::offsets::validate(offsets)?;
+        let operation = &format!("changing the offsets of group {group_id:?}");
+        let attempt = |coordinator: Address, pending: Vec<TopicPartition>| async move {
+            let positions = pending.iter().map(|partition| (partition, &offsets[partition]));
+            let request = group::offsets::commit_request(&GroupMetadata::new(group_id), positions);
+            let topics = self.cluster.call(&coordinator, |_| request).await?.topics;
+            let entries = (topics.iter()).flat_map(|topic| {
+                topic.partitions.iter().map(|it| (&topic.name, it.partition_index, it.error_code))
+            });
+            Ok(in_order(operation, &pending, entries, |context, partition, code| match *code {
+                ErrorCode::UNKNOWN_MEMBER_ID => {
+                    check(operation, *code, Some("the group has members; stop them first".to_owned()))
+                }
+                _ => check(context, *code, None).map_err(|error| error.about(&partition.topic)),
+            }))
+        };
+        let partitions = Vec::from_iter(offsets.keys().cloned());
+        Ok(self.at_coordinator_by_partition(group_id, operation, &partitions, attempt).await)
     }
 
     /// Deletes a group's committed offsets of `partitions` (KIP-496).
     ///
     /// # Errors
-    /// `GROUP_ID_NOT_FOUND`, `UNKNOWN_TOPIC_OR_PARTITION`, or `GROUP_SUBSCRIBED_TO_TOPIC` while a member subscribes to a topic;
-    /// the offsets of the other partitions may then be deleted. [`Error::Unsupported`] before Kafka 2.4.
+    /// The first error of [`delete_group_offsets_by_partition`](Self::delete_group_offsets_by_partition); the offsets of the
+    /// other partitions may then be deleted.
     pub async fn delete_group_offsets(&self, group_id: &str, partitions: &[TopicPartition]) -> Result<()> {
-        let context = &format!("deleting offsets of group {group_id:?}");
-        let entries = partitions.iter().map(|partition| {
-            (partition.topic.clone(), OffsetDeleteRequestPartition { partition_index: partition.partition })
-        });
-        let topics = by_topic(entries)
-            .into_iter()
-            .map(|(name, partitions)| OffsetDeleteRequestTopic { name, partitions });
-        let request = &OffsetDeleteRequest { group_id: group_id.to_owned(), topics: topics.collect() };
-        self.at_coordinator(group_id, context, |coordinator| async move {
-            let response = self.cluster.call(&coordinator, |_| request.clone()).await?;
-            check(context, response.error_code, None)?;
-            for topic in &response.topics {
-                for result in &topic.partitions {
-                    let partition = TopicPartition::new(&*topic.name, result.partition_index);
-                    crate::error::check(result.error_code, || format!("{context} in {partition}"))?;
-                }
-            }
-            Ok(())
-        })
-        .await
+        all(self.delete_group_offsets_by_partition(group_id, partitions).await).map(drop)
+    }
+
+    /// Deletes a group's committed offsets of `partitions` (KIP-496), and returns each partition's result. The usual errors are
+    /// `GROUP_ID_NOT_FOUND`, `UNKNOWN_TOPIC_OR_PARTITION`, `GROUP_SUBSCRIBED_TO_TOPIC` while a member subscribes to the topic,
+    /// and [`Error::Unsupported`] before Kafka 2.4.
+    pub async fn delete_group_offsets_by_partition(
+        &self,
+        group_id: &str,
+        partitions: &[TopicPartition],
+    ) -> BTreeMap<TopicPartition, Result<()>> {
+        let operation = &format!("deleting offsets of group {group_id:?}");
+        let attempt = |coordinator: Address, pending: Vec<TopicPartition>| async move {
+            let entries = pending.iter().map(|partition| {
+                (
+                    partition.topic.clone(),
+                    OffsetDeleteRequestPartition { partition_index: partition.partition },
+                )
+            });
+            let topic = |(name, partitions)| OffsetDeleteRequestTopic { name, partitions };
+            let topics = by_topic(entries).into_iter().map(topic).collect();
+            let request = OffsetDeleteRequest { group_id: group_id.to_owned(), topics };
+            let response = self.cluster.call(&coordinator, |_| request).await?;
+            check(operation, response.error_code, None)?;
+            let entries = (response.topics.iter()).flat_map(|topic| {
+                topic.partitions.iter().map(|it| (&topic.name, it.partition_index, it.error_code))
+            });
+            Ok(in_order(operation, &pending, entries, |context, _, code| check(context, *code, None)))
+        };
+        self.at_coordinator_by_partition(group_id, operation, partitions, attempt).await
     }
 
     /// Fails at once if a partition does not exist. The lookup of its leader would otherwise wait for it to appear.
-    async fn require_partitions(&self, partitions: Vec<&TopicPartition>) -> Result<()> {
+    pub(super) async fn require_partitions(&self, partitions: Vec<&TopicPartition>) -> Result<()> {
         let names: BTreeSet<&str> = partitions.iter().map(|partition| &*partition.topic).collect();
         let names = Vec::from_iter(names);
         self.retry("finding partitions", || async {
@@ -190,17 +175,7 @@ impl Admin {
 
     /// Clears the cached topics. Each call loads the leaders it needs, so a cache of every topic ever used
     /// would only grow.
-    fn forget_topics(&self) {
+    pub(super) fn forget_topics(&self) {
         self.cluster.retain_topics(|_| false);
     }
-}
-
-fn distinct(offsets: &[(TopicPartition, i64)]) -> Result<BTreeMap<&TopicPartition, i64>> {
-    let mut distinct = BTreeMap::new();
-    for (partition, offset) in offsets {
-        if distinct.insert(partition, *offset).is_some_and(|other| other != *offset) {
-            return Err(Error::Usage(format!("{partition} is given twice, with different offsets")));
-        }
-    }
-    Ok(distinct)
 }

@@ -1,16 +1,17 @@
 //! Elects preferred leaders, moves replicas between brokers, and reports the replicas' sizes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use weir_protocol::messages::{
-    AlterPartitionReassignmentsRequest, DescribableLogDirTopic, DescribeLogDirsRequest, ElectLeadersRequest,
-    ElectLeadersRequestTopicPartitions, ErrorCode, ListPartitionReassignmentsRequest, ReassignablePartition,
-    ReassignableTopic,
+    AlterPartitionReassignmentsRequest, DescribableLogDirTopic, DescribeLogDirsRequest,
+    DescribeLogDirsResult, DescribeLogDirsTopic, ElectLeadersRequest, ElectLeadersRequestTopicPartitions,
+    ErrorCode, ListPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
 
-use super::{Admin, check, entry, indexes_by_topic};
+use super::outcomes::{ByPartition, in_order};
+use super::{Admin, check, indexes_by_topic};
 use crate::partition::by_topic;
-use crate::{Result, TopicPartition};
+use crate::{Error, Result, TopicPartition};
 
 /// The most partitions in one request to the controller, which refuses to write more than 10,000 records for a request.
 const PARTITIONS_PER_REQUEST: usize = 1000;
@@ -64,16 +65,23 @@ impl Admin {
                 let response = self.cluster.call(&controller.address(), |_| request).await?;
                 check(OPERATION, response.error_code, None).map(|()| response.replica_election_results)
             });
-            for topic in results.await? {
-                for result in topic.partition_result {
-                    if result.error_code != ErrorCode::ELECTION_NOT_NEEDED {
-                        let partition = TopicPartition::new(&*topic.topic, result.partition_id);
-                        let context = format!("electing the leader of {partition}");
-                        outcomes.insert(partition, check(&context, result.error_code, result.error_message));
-                    }
-                }
+            let results = results.await.map(|topics| {
+                let entries = (topics.iter()).flat_map(|topic| {
+                    topic.partition_result.iter().map(|it| (&topic.topic, it.partition_id, it))
+                });
+                let listed = entries.clone().map(|(topic, index, _)| TopicPartition::new(&**topic, index));
+                let partitions = chunk.map_or_else(|| listed.collect(), <[_]>::to_vec);
+                let results = in_order("electing the leader", &partitions, entries, |context, _, it| {
+                    check(context, it.error_code, it.error_message.clone())
+                });
+                partitions.into_iter().zip(results).collect()
+            });
+            if !add_chunk(&mut outcomes, results, partitions.unwrap_or_default())? {
+                break;
             }
         }
+        let is_unneeded = |error: &Error| error.code() == Some(ErrorCode::ELECTION_NOT_NEEDED);
+        outcomes.retain(|_, outcome| !outcome.as_ref().is_err_and(is_unneeded));
         Ok(outcomes)
     }
 
@@ -105,15 +113,18 @@ impl Admin {
                 let response = self.cluster.call(&controller.address(), |_| request).await?;
                 check(OPERATION, response.error_code, response.error_message).map(|()| response.responses)
             });
-            let topics = topics.await?;
-            let found: BTreeMap<_, _> = (topics.iter())
-                .flat_map(|topic| topic.partitions.iter().map(|it| ((&*topic.name, it.partition_index), it)))
-                .collect();
-            for (partition, _) in chunk {
-                let context = format!("reassigning {partition}");
-                let outcome = entry(&context, found.get(&(&*partition.topic, partition.partition)))
-                    .and_then(|result| check(&context, result.error_code, result.error_message.clone()));
-                outcomes.insert(partition.clone(), outcome);
+            let results = topics.await.map(|topics| {
+                let entries = (topics.iter()).flat_map(|topic| {
+                    topic.partitions.iter().map(|it| (&topic.name, it.partition_index, it))
+                });
+                let partitions = Vec::from_iter(chunk.iter().map(|(partition, _)| partition.clone()));
+                let results = in_order("reassigning the replicas", &partitions, entries, |context, _, it| {
+                    check(context, it.error_code, it.error_message.clone())
+                });
+                partitions.into_iter().zip(results).collect()
+            });
+            if !add_chunk(&mut outcomes, results, targets.iter().map(|(partition, _)| partition))? {
+                break;
             }
         }
         Ok(outcomes)
@@ -152,14 +163,10 @@ impl Admin {
         broker_id: i32,
         partitions: &[TopicPartition],
     ) -> Result<BTreeMap<TopicPartition, u64>> {
-        const OPERATION: &str = "describing the sizes of replicas";
-        let topic = |(topic, partitions)| DescribableLogDirTopic { topic, partitions, ..Default::default() };
-        let topics = Some(indexes_by_topic(partitions).map(topic).collect());
-        let request = DescribeLogDirsRequest { topics, ..Default::default() };
-        let response = self.retry(OPERATION, || self.call_broker(Some(broker_id), &request)).await?;
-        check(OPERATION, response.error_code, None)?;
         let mut sizes = BTreeMap::new();
-        for topic in response.results.into_iter().flat_map(|dir| dir.topics) {
+        for topic in
+            self.describe_log_dirs(broker_id, partitions).await?.into_iter().flat_map(|dir| dir.topics)
+        {
             // A future replica is a copy that is on its way to another log directory.
             for replica in topic.partitions.iter().filter(|replica| !replica.is_future_key) {
                 let partition = TopicPartition::new(&*topic.name, replica.partition_index);
@@ -168,4 +175,53 @@ impl Admin {
         }
         Ok(sizes)
     }
+
+    /// Each log directory of an active broker, with those of `partitions` that are in it or on their way to it.
+    #[doc(hidden)]
+    pub async fn describe_replica_dirs(
+        &self,
+        broker_id: i32,
+        partitions: &[TopicPartition],
+    ) -> Result<BTreeMap<String, BTreeSet<TopicPartition>>> {
+        let replicas = |topic: &DescribeLogDirsTopic| {
+            Vec::from_iter(
+                topic.partitions.iter().map(|it| TopicPartition::new(&*topic.name, it.partition_index)),
+            )
+        };
+        let dirs = self.describe_log_dirs(broker_id, partitions).await?.into_iter();
+        Ok(dirs.map(|dir| (dir.log_dir, dir.topics.iter().flat_map(replicas).collect())).collect())
+    }
+
+    async fn describe_log_dirs(
+        &self,
+        broker_id: i32,
+        partitions: &[TopicPartition],
+    ) -> Result<Vec<DescribeLogDirsResult>> {
+        let operation = &format!("describing the log directories of broker {broker_id}");
+        let topic = |(topic, partitions)| DescribableLogDirTopic { topic, partitions, ..Default::default() };
+        let topics = Some(indexes_by_topic(partitions).map(topic).collect());
+        let request = DescribeLogDirsRequest { topics, ..Default::default() };
+        let response = self.retry(operation, || self.call_broker(Some(broker_id), &request)).await?;
+        check(operation, response.error_code, None).map(|()| response.results)
+    }
+}
+
+/// Adds the results of one of several requests, and returns whether to send the next. If a later request fails, its error becomes
+/// the result of each remaining partition, so that it does not hide what the earlier ones have changed.
+fn add_chunk<'a>(
+    outcomes: &mut ByPartition<()>,
+    results: Result<ByPartition<()>>,
+    partitions: impl IntoIterator<Item = &'a TopicPartition>,
+) -> Result<bool> {
+    match results {
+        Ok(results) => outcomes.extend(results),
+        Err(error) if outcomes.is_empty() => return Err(error),
+        Err(error) => {
+            for partition in partitions {
+                outcomes.entry(partition.clone()).or_insert_with(|| Err(error.clone()));
+            }
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }

@@ -9,12 +9,14 @@ use weir_protocol::messages::{
 };
 
 use super::groups::ordered;
+use super::outcomes::{all, in_order};
 use super::{Admin, Broker, check, entry, indexes_by_topic};
 use crate::cluster::Address;
 use crate::{Error, Result, TopicPartition};
 
 /// The most transactional ids or partitions in one request. It keeps the response well below `control.memory`.
 const ITEMS_PER_REQUEST: usize = 500;
+const DESCRIBING_PRODUCERS: &str = "describing the producers";
 /// The states in which a transactional id has no partitions.
 const IDLE_STATES: [&str; 4] = ["Empty", "CompleteCommit", "CompleteAbort", "Dead"];
 
@@ -109,7 +111,12 @@ impl Admin {
         for ids in unfinished.chunks(ITEMS_PER_REQUEST) {
             let request =
                 DescribeTransactionsRequest { transactional_ids: ids.to_vec(), ..Default::default() };
-            for described in self.cluster.call(&address, |_| request).await?.transaction_states {
+            let states = self.cluster.call(&address, |_| request).await?.transaction_states;
+            let mut states =
+                BTreeMap::from_iter(states.into_iter().map(|it| (it.transactional_id.clone(), it)));
+            for id in ids {
+                // Without its partitions, a live transaction would look hanging.
+                let described = entry(&format!("describing the transaction of {id:?}"), states.remove(id))?;
                 if described.error_code == ErrorCode::TRANSACTIONAL_ID_NOT_FOUND {
                     found.remove(&described.transactional_id);
                 } else if let Some(it) = found.get_mut(&described.transactional_id) {
@@ -135,9 +142,9 @@ impl Admin {
     ) -> Result<Vec<OpenTransaction>> {
         let mut found = Vec::new();
         for chunk in partitions.chunks(ITEMS_PER_REQUEST) {
-            let at_leader = |leader, partitions| self.list_open_transactions_at(leader, partitions);
+            let at_leader = |leader, partitions, _| self.list_open_transactions_at(leader, partitions);
             found.extend(
-                self.at_leaders("describing producers", chunk, at_leader).await?.into_iter().flatten(),
+                all(self.at_leaders(DESCRIBING_PRODUCERS, chunk, at_leader).await?)?.into_values().flatten(),
             );
         }
         found.sort_by(|a, b| (&a.partition, a.start_offset).cmp(&(&b.partition, b.start_offset)));
@@ -148,7 +155,7 @@ impl Admin {
         &self,
         leader: Address,
         partitions: Vec<TopicPartition>,
-    ) -> Result<Vec<OpenTransaction>> {
+    ) -> Result<Vec<Result<Vec<OpenTransaction>>>> {
         let topic = |(name, partition_indexes)| DescribeProducersRequestTopicRequest {
             name,
             partition_indexes,
@@ -158,28 +165,23 @@ impl Admin {
             topics: indexes_by_topic(&partitions).map(topic).collect(),
             ..Default::default()
         };
-        let mut found = Vec::new();
-        for topic in self.cluster.call(&leader, |_| request).await?.topics {
-            for result in topic.partitions {
-                let partition = TopicPartition::new(&*topic.name, result.partition_index);
-                check(
-                    &format!("describing the producers of {partition}"),
-                    result.error_code,
-                    result.error_message,
-                )?;
-                let open = result.active_producers.iter().filter(|it| it.current_txn_start_offset >= 0);
-                found.extend(open.map(|it| OpenTransaction {
-                    partition: partition.clone(),
-                    start_offset: it.current_txn_start_offset,
-                    producer_id: it.producer_id,
-                    // Only this API sends the epoch as 32 bits.
-                    producer_epoch: it.producer_epoch as i16,
-                    coordinator_epoch: (it.coordinator_epoch >= 0).then_some(it.coordinator_epoch),
-                    last_timestamp_ms: it.last_timestamp,
-                }));
-            }
-        }
-        Ok(found)
+        let topics = self.cluster.call(&leader, |_| request).await?.topics;
+        let entries = topics
+            .iter()
+            .flat_map(|topic| topic.partitions.iter().map(|it| (&topic.name, it.partition_index, it)));
+        Ok(in_order(DESCRIBING_PRODUCERS, &partitions, entries, |context, partition, result| {
+            check(context, result.error_code, result.error_message.clone())?;
+            let open = result.active_producers.iter().filter(|it| it.current_txn_start_offset >= 0);
+            Ok(Vec::from_iter(open.map(|it| OpenTransaction {
+                partition: partition.clone(),
+                start_offset: it.current_txn_start_offset,
+                producer_id: it.producer_id,
+                // Only this API sends the epoch as 32 bits.
+                producer_epoch: it.producer_epoch as i16,
+                coordinator_epoch: (it.coordinator_epoch >= 0).then_some(it.coordinator_epoch),
+                last_timestamp_ms: it.last_timestamp,
+            })))
+        }))
     }
 
     /// Writes an abort marker for a hanging transaction to its partition. Needs Alter on the cluster (ClusterAction before
@@ -189,7 +191,7 @@ impl Admin {
     /// the other partitions become visible.
     pub async fn abort_transaction(&self, transaction: &OpenTransaction) -> Result<()> {
         let OpenTransaction { partition, start_offset, .. } = transaction;
-        let context = &format!("aborting the transaction at offset {start_offset} of {partition}");
+        let operation = &format!("aborting the transaction at offset {start_offset}");
         let marker = WritableTxnMarker {
             producer_id: transaction.producer_id,
             producer_epoch: transaction.producer_epoch,
@@ -204,12 +206,13 @@ impl Admin {
             ..Default::default()
         };
         let request = &WriteTxnMarkersRequest { markers: vec![marker], ..Default::default() };
-        let at_leader = |leader: Address, _| async move {
+        let at_leader = |leader: Address, partitions: Vec<TopicPartition>, _| async move {
             let markers = self.cluster.call(&leader, |_| request).await?.markers;
-            let results =
-                markers.into_iter().flat_map(|marker| marker.topics).flat_map(|topic| topic.partitions);
-            check(context, entry(context, results)?.error_code, None)
+            let entries = (markers.iter().flat_map(|marker| &marker.topics)).flat_map(|topic| {
+                topic.partitions.iter().map(|it| (&topic.name, it.partition_index, it.error_code))
+            });
+            Ok(in_order(operation, &partitions, entries, |context, _, code| check(context, *code, None)))
         };
-        self.at_leaders(context, std::slice::from_ref(partition), at_leader).await.map(drop)
+        all(self.at_leaders(operation, std::slice::from_ref(partition), at_leader).await?).map(drop)
     }
 }

@@ -25,15 +25,7 @@ pub(crate) async fn fetch(
     fetch_from(&Coordinator::new(cluster, group_id), partitions, require_stable).await
 }
 
-/// Commits without membership, which a group that has members rejects with `UNKNOWN_MEMBER_ID`. If some partitions fail, the
-/// others are still committed. It retries for `default.api.timeout.ms`.
-pub(crate) async fn commit(cluster: &Cluster, group_id: &str, offsets: &Offsets) -> Result<()> {
-    validate(offsets)?;
-    let (coordinator, identity) = (Coordinator::new(cluster, group_id), GroupMetadata::new(group_id));
-    retry(cluster.config(), "committing offsets", || commit_once(&coordinator, &identity, offsets)).await
-}
-
-pub(super) fn validate(offsets: &Offsets) -> Result<()> {
+pub(crate) fn validate(offsets: &Offsets) -> Result<()> {
     match offsets.iter().find(|(_, position)| position.offset < 0) {
         Some((partition, position)) => Err(Error::Usage(format!(
             "cannot commit the negative offset {} for {partition}",
@@ -109,15 +101,11 @@ async fn fetch_once(
     Ok(offsets)
 }
 
-pub(super) async fn commit_once(
-    coordinator: &Coordinator,
+pub(crate) fn commit_request<'a>(
     identity: &GroupMetadata,
-    offsets: &Offsets,
-) -> Result<()> {
-    if offsets.is_empty() {
-        return Ok(());
-    }
-    let entries = offsets.iter().map(|(partition, position)| {
+    offsets: impl IntoIterator<Item = (&'a TopicPartition, &'a OffsetAndMetadata)>,
+) -> OffsetCommitRequest {
+    let entries = offsets.into_iter().map(|(partition, position)| {
         let entry = OffsetCommitRequestPartition {
             partition_index: partition.partition,
             committed_offset: position.offset,
@@ -127,7 +115,7 @@ pub(super) async fn commit_once(
         };
         (partition.topic.clone(), entry)
     });
-    let request = OffsetCommitRequest {
+    OffsetCommitRequest {
         group_id: identity.group_id.clone(),
         generation_id_or_member_epoch: identity.generation_id,
         member_id: identity.member_id.clone(),
@@ -137,7 +125,18 @@ pub(super) async fn commit_once(
             .map(|(name, partitions)| OffsetCommitRequestTopic { name, partitions, ..Default::default() })
             .collect(),
         ..Default::default()
-    };
+    }
+}
+
+pub(super) async fn commit_once(
+    coordinator: &Coordinator,
+    identity: &GroupMetadata,
+    offsets: &Offsets,
+) -> Result<()> {
+    if offsets.is_empty() {
+        return Ok(());
+    }
+    let request = commit_request(identity, offsets);
     let response = coordinator.call(|_| request).await?;
     // Report UNKNOWN_TOPIC_OR_PARTITION only if there is no other error. It affects only its own partition, and must not
     // hide an error that concerns the others.

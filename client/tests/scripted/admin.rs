@@ -259,6 +259,43 @@ async fn records_are_deleted_at_each_partitions_current_leader() {
 }
 
 #[tokio::test]
+async fn a_failing_leader_hides_no_result_of_the_others() {
+    let cluster = Cluster::start(2);
+    cluster.create_topic("t", 3);
+    [0, 1, 0].into_iter().zip(0..).for_each(|(node, index)| cluster.move_leader("t", index, node));
+    cluster.intercept(ApiKey::DeleteRecords, |request| {
+        let result = |wanted: &DeleteRecordsPartition| DeleteRecordsPartitionResult {
+            partition_index: wanted.partition_index,
+            low_watermark: wanted.offset,
+            error_code: if wanted.offset > 10 { ErrorCode::OFFSET_OUT_OF_RANGE } else { ErrorCode::NONE },
+            ..Default::default()
+        };
+        let partitions =
+            request.decode::<DeleteRecordsRequest>().topics[0].partitions.iter().map(result).collect();
+        let topics = vec![DeleteRecordsTopicResult { name: "t".into(), partitions, ..Default::default() }];
+        match request.node {
+            0 => request.respond(&DeleteRecordsResponse { topics, ..Default::default() }),
+            _ => Action::Close,
+        }
+    });
+    let timeout = Duration::from_secs(100);
+    let admin = Admin::connect(ClientConfig::new(cluster.bootstrap()).api_timeout(timeout)).await.unwrap();
+    let before = [(0, 5), (1, 5), (2, 99)].map(|(index, offset)| (TopicPartition::new("t", index), offset));
+    let expire = async {
+        wait_until("the deletion is retried", || cluster.count(ApiKey::DeleteRecords) > 3).await;
+        advance(timeout).await;
+    };
+    let (outcomes, ()) = tokio::join!(admin.delete_records_by_partition(&before), expire);
+    let outcomes = Vec::from_iter(outcomes.unwrap().into_values());
+    let is_expected = matches!(
+        outcomes[..],
+        [Ok(5), Err(Error::Timeout { .. }), Err(Error::Broker { code: ErrorCode::OFFSET_OUT_OF_RANGE, .. })]
+    );
+    assert!(is_expected, "{outcomes:?}");
+    assert_eq!(nodes(&cluster, ApiKey::DeleteRecords).iter().filter(|node| **node == 0).count(), 1);
+}
+
+#[tokio::test]
 async fn a_response_without_the_requested_item_is_an_error() {
     let cluster = Cluster::start(1);
     cluster.intercept(ApiKey::CreateTopics, |request| request.respond(&CreateTopicsResponse::default()));
@@ -298,7 +335,7 @@ fn _calls_are_send(admin: &Admin, resource: &ConfigResource) -> impl Send {
         ),
         (admin.describe_config(resource), admin.describe_configs(&[]), admin.alter_config(resource, [])),
         (admin.list_groups(), admin.describe_group("g"), admin.delete_group("g")),
-        (admin.delete_records(&[]), admin.delete_group_offsets("g", &[])),
+        (admin.delete_records(&[]), admin.delete_group_offsets("g", &[]), admin.delete_acls(&[])),
     )
 }
 
