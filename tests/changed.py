@@ -61,7 +61,7 @@ RULES = {
     r"(jvm|metadata)/": (SERVER | tests("deploy", "install")) - tests("benchmarks"),
     r"doctor/|weir/src/(capture/|commands/(doctor/|plan_jvm|plan_metrics))": DOCTOR,
     r"weir/src/(console/|commands/(acl|admin|cluster|config|connection|consume|features|group|produce|quota|topic|user)\b)": CLIENT_COMMANDS,
-    r"weir/src/commands/(figures|leaders|offsets|partitions|reassign|records|transaction)\b": CLIENT_COMMANDS,
+    r"weir/src/commands/(figures|leaders|offsets|old_records|partitions|reassign|records|transaction)\b": CLIENT_COMMANDS,
     r"weir/src/(bench/|demo/|load/|commands/(bench|demo)\b)": {QUICK, RUSTDOC} | MANUAL | tests("compat/released", "install/packages"),
     r"weir/src/(log_dump/|commands/log\b)": {*STEPS} | MANUAL | tests("compat/released", "crash", "workloads/large_batches"),
     r"agent/": AGENT,

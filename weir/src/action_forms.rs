@@ -30,12 +30,15 @@ fn words(commands: &[&Command], arguments: &[OsString]) -> Vec<usize> {
     (0..arguments.len()).filter(is_word).collect()
 }
 
-fn flag_from_word(command: &Command, arguments: &mut [OsString]) -> Option<()> {
-    let actions = command.get_groups().find(|group| group.get_id() == ACTION)?;
-    let is_action = |name: &str| {
-        let flag = command.get_arguments().find(|flag| flag.get_long() == Some(name));
-        flag.is_some_and(|it| actions.get_args().any(|id| id == it.get_id()))
-    };
+/// The names of a command's actions, if it declares them as flags.
+pub(crate) fn action_flags(command: &Command) -> impl Iterator<Item = &str> {
+    let ids =
+        command.get_groups().filter(|group| group.get_id() == ACTION).flat_map(clap::ArgGroup::get_args);
+    ids.filter_map(|id| command.get_arguments().find(|flag| flag.get_id() == id)?.get_long())
+}
+
+fn flag_from_word(command: &Command, arguments: &mut Vec<OsString>) -> Option<()> {
+    let is_action = |name: &str| action_flags(command).any(|action| action == name);
     let words = words(&[command], arguments);
     let (&first, mut names) = words.split_first()?;
     // The first word is an action if it can be one, because `weir topic list --delete` must not delete the topic "list".
@@ -55,6 +58,9 @@ fn flag_from_word(command: &Command, arguments: &mut [OsString]) -> Option<()> {
     for &index in names {
         let name = std::mem::replace(&mut arguments[index], option.into());
         arguments[index].push(name);
+    }
+    if option == "--group=" && !names.is_empty() {
+        arguments.insert(0, "--named-by-word".into());
     }
     Some(())
 }
@@ -113,8 +119,11 @@ mod tests {
             ("topic create orders -b a:1", "topic --create --topic=orders -b a:1"),
             ("topic -b list create --topic delete", "topic -b list --create --topic delete"),
             ("topic describe -b a:1 delete", "topic --describe -b a:1 --topic=delete"),
-            ("group delete a b -b a:1", "group --delete --group=a --group=b -b a:1"),
-            ("group delete-offsets g -t t -b a:1", "group --delete-offsets --group=g -t t -b a:1"),
+            ("group delete a b -b a:1", "group --named-by-word --delete --group=a --group=b -b a:1"),
+            (
+                "group delete-offsets g -t t -b a:1",
+                "group --named-by-word --delete-offsets --group=g -t t -b a:1",
+            ),
             ("config describe -t t -b a:1", "config --describe -t t -b a:1"),
             ("topic delete a b", "topic --delete --topic=a --topic=b"),
             ("topic --describe a b", "topic --describe --topic=a --topic=b"),

@@ -8,7 +8,7 @@ use serde_json::json;
 use weir_client::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType, Admin};
 use weir_metadata::acl::{CLUSTER_NAME, host_address};
 
-use super::admin::{AdminArgs, Outcome, Report, commas, confirm, wrong_arguments};
+use super::admin::{AdminArgs, Outcome, Report, commas, confirm, optional, wrong_arguments};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -119,7 +119,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
             report.line(&format!("Added {}.", counted(&added)));
             added
         } else if arguments.remove {
-            let removed = arguments.remove(admin, acls).await?;
+            let removed = arguments.remove(admin, acls, report).await?;
             report.line(&format!("Removed {}.", counted(&removed)));
             removed
         } else {
@@ -240,7 +240,7 @@ impl Arguments {
         if filters.is_empty() { vec![AclFilter::default()] } else { filters }
     }
 
-    async fn remove(&self, admin: &Admin, acls: Vec<Acl>) -> Outcome<Vec<Acl>> {
+    async fn remove(&self, admin: &Admin, acls: Vec<Acl>, report: &mut Report) -> Outcome<Vec<Acl>> {
         let is_exact = !acls.is_empty() && !self.selects_by_search();
         let filter = |acl: Acl| {
             let pattern_type = self.pattern_type_of(acl.resource_type);
@@ -259,8 +259,30 @@ impl Arguments {
             // Delete only the ACLs whose removal the user has confirmed.
             filters = found.into_iter().map(AclFilter::from).collect();
         }
-        Ok(admin.delete_acls(&filters).await?)
+        let mut removed = BTreeSet::new();
+        for (filter, matched) in filters.iter().zip(admin.delete_acls_by_filter(&filters).await) {
+            let matched = matched.map_err(|error| format!("{}: {error}", filter_text(filter)).into());
+            for (acl, outcome) in report.note(matched).unwrap_or_default() {
+                let outcome = outcome.map_err(|error| format!("{}: {error}", row(&acl).join(" ")).into());
+                removed.extend(report.note(outcome).map(|()| acl));
+            }
+        }
+        Ok(Vec::from_iter(removed))
     }
+}
+
+/// The fields that a filter selects by, in the order of [`row`].
+fn filter_text(filter: &AclFilter) -> String {
+    let fields = [
+        optional(filter.resource_type),
+        optional(filter.resource_name.as_ref()),
+        optional(filter.pattern_type),
+        optional(filter.principal.as_ref()),
+        optional(filter.host.as_ref()),
+        optional(filter.operation),
+        optional(filter.permission),
+    ];
+    Vec::from_iter(fields.into_iter().filter(|field| !field.is_empty())).join(" ")
 }
 
 async fn matching(admin: &Admin, filters: &[AclFilter]) -> Outcome<Vec<Acl>> {

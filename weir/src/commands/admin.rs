@@ -8,11 +8,16 @@ use std::time::Duration;
 use clap::Args;
 use clap::error::ErrorKind;
 use serde_json::Value;
-use weir_client::{Admin, ClientConfig, ConsumerConfig};
+use weir_client::{Admin, ClientConfig, ConsumerConfig, IsolationLevel, OffsetReset};
 use weir_doctor::report::plain;
 
 use super::connection::{ConnectionArgs, block_on};
 use super::print;
+
+/// The default of `--timeout`.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// The only property of a consumer that applies where a command reads records.
+const BUFFER_MEMORY: &str = "buffer.memory";
 
 /// The arguments of every administrative command.
 #[derive(Debug, Args)]
@@ -30,22 +35,33 @@ pub(super) struct AdminArgs {
 impl AdminArgs {
     pub(super) fn config(&self) -> Result<ClientConfig, String> {
         let mut config = ClientConfig::default();
-        self.connection.apply(|name, value| config.set(name, value).map(drop))?;
+        self.connection.apply(|name, value| match name {
+            BUFFER_MEMORY => Ok(()),
+            _ => config.set(name, value).map(drop),
+        })?;
         Ok(match self.timeout() {
             Some(timeout) => config.api_timeout(timeout),
             None => config,
         })
     }
 
-    /// The configuration of a consumer without a group, with the same connection settings. [`Self::config`]
-    /// reports unknown properties.
+    /// The configuration of a consumer that skips no record and has no group, with the same connection settings.
+    /// [`Self::config`] reports unknown properties.
     pub(super) fn consumer_config(&self) -> Result<ConsumerConfig, String> {
         let (mut config, mut common) = (ConsumerConfig::default(), ClientConfig::default());
-        self.connection.apply(|name, value| match common.set(name, value) {
-            Ok(_) => config.set(name, value).map(drop),
-            Err(_) => Ok(()),
+        self.connection.apply(|name, value| {
+            match name == BUFFER_MEMORY || common.set(name, value).is_ok() {
+                true => config.set(name, value).map(drop),
+                false => Ok(()),
+            }
         })?;
-        Ok(config)
+        let config = config.isolation_level(IsolationLevel::ReadUncommitted);
+        Ok(config.enable_auto_commit(false).auto_offset_reset(OffsetReset::Earliest))
+    }
+
+    /// The value of `--timeout`, or its default.
+    pub(super) fn api_timeout(&self) -> Duration {
+        self.timeout().unwrap_or(TIMEOUT)
     }
 
     /// The value of `--timeout`.
@@ -157,9 +173,36 @@ impl Report {
         }
     }
 
-    /// Records a failure, after which the command continues and finally exits with 1.
+    /// Records a failure, after which the command continues and finally exits with 1. A failure that several partitions share
+    /// is printed once.
     pub(super) fn note<T>(&mut self, outcome: Outcome<T>) -> Option<T> {
-        outcome.map_err(|error| self.failures.push(plain(&error.to_string()))).ok()
+        let failure = |error: Box<dyn std::error::Error>| {
+            let text = plain(&error.to_string());
+            if self.failures.last() != Some(&text) {
+                self.failures.push(text);
+            }
+        };
+        outcome.map_err(failure).ok()
+    }
+
+    /// Adds the result of a change to one entity: the object `item`, whose field `done` says whether the change has succeeded,
+    /// and the text `success` if it has.
+    pub(super) fn change(&mut self, mut item: Value, done: &str, outcome: Outcome, success: Option<&str>) {
+        item[done] = outcome.is_ok().into();
+        if let Some(line) = success.filter(|_| outcome.is_ok()) {
+            self.line(line);
+        }
+        let item = self.with_error(item, outcome);
+        self.item(item);
+    }
+
+    /// Notes a failure, and adds it to the object `item`.
+    pub(super) fn with_error(&mut self, mut item: Value, outcome: Outcome) -> Value {
+        if let Err(error) = &outcome {
+            item["error"] = error.to_string().into();
+        }
+        self.note(outcome);
+        item
     }
 }
 

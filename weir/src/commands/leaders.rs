@@ -1,7 +1,6 @@
 //! `weir leaders elect`: gives partitions their preferred leaders back, like `kafka-leader-election.sh`.
 
 use clap::{Args, Subcommand};
-use serde_json::json;
 use weir_client::ErrorCode;
 
 use super::admin::{AdminArgs, counted};
@@ -49,19 +48,21 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
             false => Some(Vec::from_iter(partitions::resolve(admin, &scopes).await?.into_keys())),
         };
         let outcomes = admin.elect_preferred_leaders(selected.as_deref()).await?;
-        let (is_needed, mut elected) = (!outcomes.is_empty(), 0);
+        let is_needed = !outcomes.is_empty();
+        let elected = outcomes.values().filter(|outcome| outcome.is_ok()).count();
+        let is_partial = elected < outcomes.len();
         for (partition, outcome) in outcomes {
-            report.item(json!({ "topic": &*partition.topic, "partition": partition.partition, "elected": outcome.is_ok() }));
-            elected += u64::from(outcome.is_ok());
-            report.note(outcome.map_err(|error| match error.code() {
+            let outcome = outcome.map_err(|error| match error.code() {
                 Some(ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE) => {
                     format!("the preferred leader of {partition} is down or not in sync; see `weir cluster wait-healthy`").into()
                 }
                 _ => error.into(),
-            }));
+            });
+            let success = is_partial.then(|| format!("Elected the preferred leader of {partition}."));
+            report.change(partitions::to_json(&partition), "elected", outcome, success.as_deref());
         }
         report.line(&match is_needed {
-            true => format!("Elected the preferred leader of {}.", counted(elected, "partition")),
+            true => format!("Elected the preferred leader of {}.", counted(elected as u64, "partition")),
             false => "Every partition already has its preferred leader.".to_owned(),
         });
         Ok(())

@@ -22,6 +22,7 @@ pub(crate) mod leaders;
 #[cfg(feature = "broker")]
 pub(crate) mod log;
 mod offsets;
+mod old_records;
 mod partitions;
 pub(crate) mod plan;
 mod plan_jvm;

@@ -6,6 +6,18 @@ use jiff::tz::Offset;
 use jiff::{Span, Timestamp, civil};
 use weir_client::{Admin, IsolationLevel, OffsetSpec, TopicPartition};
 
+use super::admin::Outcome;
+
+/// The offsets of a partition's records.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Log {
+    pub(super) start: i64,
+    /// The high watermark.
+    pub(super) end: i64,
+    /// The epoch of the leader that has reported the end.
+    pub(super) leader_epoch: Option<i32>,
+}
+
 /// Parses a date and time, and returns it in milliseconds since the epoch.
 pub(super) fn datetime_ms(text: &str) -> Result<i64, String> {
     // A timestamp with a time zone name in brackets needs a UTC offset too, because the name would be parsed and then
@@ -25,6 +37,23 @@ pub(super) fn ago_ms(text: &str) -> Result<i64, String> {
     let ms = duration.and_then(|duration| i64::try_from(duration.as_millis()).ok());
     (ms.map(|ms| Timestamp::now().as_millisecond().saturating_sub(ms).max(0)))
         .ok_or_else(|| "expected days, hours, minutes and seconds, such as PT1H30M, P2D or 90m".to_owned())
+}
+
+/// The log of each partition. It fails unless every leader reports both ends.
+pub(super) async fn logs(
+    admin: &Admin,
+    partitions: &[TopicPartition],
+) -> Outcome<BTreeMap<TopicPartition, Log>> {
+    let starts = lookup(admin, partitions, OffsetSpec::Earliest).await?;
+    let wanted: Vec<_> = partitions.iter().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
+    let ends = admin.list_offsets(&wanted, IsolationLevel::ReadUncommitted).await?;
+    let log = |partition: &TopicPartition| match (starts.get(partition), ends.get(partition)) {
+        (Some(&start), Some(end)) if start <= end.offset => {
+            Ok((partition.clone(), Log { start, end: end.offset, leader_epoch: end.leader_epoch }))
+        }
+        _ => Err(format!("the leader of {partition} reported no valid offsets").into()),
+    };
+    partitions.iter().map(log).collect()
 }
 
 /// The offset of each partition. A partition with no record at or after a timestamp is left out.

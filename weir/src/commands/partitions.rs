@@ -1,11 +1,14 @@
 //! The arguments that name topics and partitions, and their lookup in the cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, value_parser};
-use weir_client::{Admin, ErrorCode, PartitionDescription, TopicDescription, TopicPartition};
+use serde_json::{Value, json};
+use weir_client::{
+    AclOperation, Admin, ConfigResource, ErrorCode, PartitionDescription, TopicDescription, TopicPartition,
+};
 
-use super::admin::{Outcome, wrong_arguments};
+use super::admin::{Outcome, commas, wrong_arguments};
 
 /// Partitions that exist, with their leaders and replicas.
 pub(super) type Partitions = BTreeMap<TopicPartition, PartitionDescription>;
@@ -45,6 +48,9 @@ impl TopicScope {
             }
             outcome => partitions_of(outcome?).collect(),
         };
+        if found.is_empty() {
+            return Err(format!("the metadata of topic {name:?} has no partitions").into());
+        }
         if let Some(wanted) = &self.partitions {
             let count = found.len();
             if let Some(index) = wanted.iter().find(|index| **index as usize >= count) {
@@ -102,6 +108,35 @@ pub(super) async fn resolve(admin: &Admin, scopes: &[TopicScope]) -> Outcome<Par
 fn partitions_of(topic: TopicDescription) -> impl Iterator<Item = (TopicPartition, PartitionDescription)> {
     let name: std::sync::Arc<str> = topic.name.into();
     topic.partitions.into_iter().map(move |it| (TopicPartition::new(name.clone(), it.partition), it))
+}
+
+/// The object that names a partition in JSON output.
+pub(super) fn to_json(partition: &TopicPartition) -> Value {
+    json!({ "topic": &*partition.topic, "partition": partition.partition })
+}
+
+/// The names of the topics of `partitions`.
+pub(super) fn topics_of<'a>(partitions: impl IntoIterator<Item = &'a TopicPartition>) -> BTreeSet<&'a str> {
+    partitions.into_iter().map(|partition| &*partition.topic).collect()
+}
+
+/// The value of a topic's config, or `None` if the user may not describe it.
+pub(super) async fn topic_config(admin: &Admin, topic: &str, name: &str) -> Outcome<Option<String>> {
+    match admin.describe_config(&ConfigResource::topic(topic)).await {
+        Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => Ok(None),
+        configs => Ok(Some(configs?.remove(name).and_then(|entry| entry.value).unwrap_or_default())),
+    }
+}
+
+/// Fails if the user's ACLs are known to deny one of `operations` on a topic.
+pub(super) async fn require_permissions(admin: &Admin, topic: &str, operations: &[AclOperation]) -> Outcome {
+    match &admin.denied_on_topic(topic, operations).await?[..] {
+        [] => Ok(()),
+        denied => {
+            let code = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
+            Err(format!("the command needs {} on topic {topic:?}: {code}", commas(denied)).into())
+        }
+    }
 }
 
 /// Parses the topic of a command that takes only one.

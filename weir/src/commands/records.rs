@@ -4,11 +4,15 @@ use std::collections::BTreeMap;
 
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use serde_json::json;
-use weir_client::{Admin, ErrorCode, OffsetSpec, TopicPartition};
+use weir_client::{AclOperation, Admin, ErrorCode, SeenLog, TopicPartition};
 
-use super::admin::{AdminArgs, Outcome, Report, confirm, counted, wrong_arguments};
-use super::offsets::{ago_ms, datetime_ms, lookup};
-use super::partitions::{self, PartitionArgs, TopicScope};
+use super::admin::{AdminArgs, Outcome, Report, confirm, counted, optional, wrong_arguments};
+use super::connection::warn;
+use super::offsets::{Log, ago_ms, datetime_ms, logs};
+use super::old_records::{self, Stop};
+use super::partitions::{self, PartitionArgs, TopicScope, require_permissions, topic_config, topics_of};
+
+const NEEDS_DELETE_POLICY: &str = "the topic's cleanup.policy must include delete";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -70,11 +74,13 @@ fn past_datetime_ms(text: &str) -> Result<i64, String> {
 
 /// A partition's log before the deletion, and the offset at which it will start.
 struct Deletion {
-    partition: TopicPartition,
-    start: i64,
-    end: i64,
-    new_start: i64,
+    log: Log,
+    topic_id: Option<String>,
+    /// An error says why the deletion is refused or has failed.
+    new_start: Result<i64, String>,
 }
+
+type Plan = BTreeMap<TopicPartition, Deletion>;
 
 /// Runs the command.
 pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
@@ -89,7 +95,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
             if !delete.force {
                 ask(&plan)?;
             }
-            plan = execute(admin, plan, report).await;
+            execute(admin, &mut plan).await?;
         }
         delete.show(&plan, report);
         Ok(())
@@ -97,60 +103,105 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
 }
 
 impl Delete {
+    fn before_ms(&self) -> Option<i64> {
+        self.before_datetime.or(self.older_than)
+    }
+
     /// Fixes the offsets, so that records which arrive during the confirmation are kept.
-    async fn plan(&self, admin: &Admin, scopes: &[TopicScope]) -> Outcome<Vec<Deletion>> {
-        let partitions = partitions::resolve(admin, scopes).await?;
-        let starts = lookup(admin, partitions.keys(), OffsetSpec::Earliest).await?;
-        // The end is looked up before the time, so that a record which is appended between the two lookups is kept.
-        let ends = lookup(admin, partitions.keys(), OffsetSpec::Latest).await?;
-        let at_time = match self.before_datetime.or(self.older_than) {
-            Some(ms) => {
-                let found = lookup(admin, partitions.keys(), OffsetSpec::Timestamp(ms)).await?;
-                let to_be_emptied = partitions
-                    .keys()
-                    .filter(|it| !found.contains_key(*it) && starts.get(*it) < ends.get(*it));
-                require_older(admin, &Vec::from_iter(to_be_emptied.cloned()), ms, &ends).await?;
-                found
-            }
-            None => Default::default(),
-        };
-        let mut plan = Vec::new();
-        for partition in partitions.into_keys() {
-            let (Some(&start), Some(&end)) = (starts.get(&partition), ends.get(&partition)) else {
-                return Err(format!("the leader of {partition} reported no offset").into());
-            };
-            if let Some(offset) = self.before_offset.filter(|offset| *offset > end) {
+    async fn plan(&self, admin: &Admin, scopes: &[TopicScope]) -> Outcome<Plan> {
+        let partitions = Vec::from_iter(partitions::resolve(admin, scopes).await?.into_keys());
+        let mut topics = BTreeMap::new();
+        for name in topics_of(&partitions) {
+            let topic = admin.describe_topic(name).await?;
+            let checked = self.check_topic(admin, name, topic.is_internal).await;
+            topics.insert(name, (topic.id, checked.map_err(|error| error.to_string())));
+        }
+        let mut plan = Plan::new();
+        for (partition, log) in logs(admin, &partitions).await? {
+            if let Some(offset) = self.before_offset.filter(|offset| *offset > log.end) {
                 return Err(format!(
-                    "{partition} ends at offset {end}, before {offset}, so nothing was deleted; choose partitions with \
-                     --partition, or use --all"
+                    "{partition} ends at offset {}, before {offset}, so nothing was deleted; choose partitions with \
+                     --partition, or use --all",
+                    log.end
                 )
                 .into());
             }
-            let new_start =
-                self.before_offset.or(at_time.get(&partition).copied()).unwrap_or(end).min(end).max(start);
-            plan.push(Deletion { partition, start, end, new_start });
+            let (topic_id, checked) = topics[&*partition.topic].clone();
+            let new_start = checked.map(|()| self.before_offset.unwrap_or(log.end).max(log.start));
+            plan.insert(partition, Deletion { log, topic_id, new_start });
+        }
+        if let Some(ms) = self.before_ms() {
+            self.keep_newer(&mut plan, ms).await?;
         }
         Ok(plan)
     }
 
-    fn show(&self, plan: &[Deletion], report: &mut Report) {
+    /// Fails where the brokers would refuse the deletion, so that a dry run reports that too.
+    async fn check_topic(&self, admin: &Admin, name: &str, is_internal: bool) -> Outcome {
+        if is_internal {
+            return Err(format!("topic {name:?} is internal, so its records cannot be deleted").into());
+        }
+        let reads = self.before_ms().map(|_| AclOperation::Read);
+        require_permissions(admin, name, &Vec::from_iter(reads.into_iter().chain([AclOperation::Delete])))
+            .await?;
+        match topic_config(admin, name, "cleanup.policy").await? {
+            Some(policy) if policy.contains("compact") && !policy.contains("delete") => {
+                return Err(format!("topic {name:?} is compacted; {NEEDS_DELETE_POLICY}").into());
+            }
+            None if self.dry_run => {
+                warn(&format!(
+                    "the cleanup.policy of topic {name:?} was not checked, because that needs DescribeConfigs"
+                ));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Limits each deletion to the records that have been read and are older than `ms`.
+    async fn keep_newer(&self, plan: &mut Plan, ms: i64) -> Outcome {
+        let ranges =
+            affected(plan).map(|(partition, it, new_start)| (partition.clone(), it.log.start..new_start));
+        let mut stops = old_records::read(&self.admin, ranges.collect(), ms, u64::MAX).await?;
+        for (partition, deletion) in plan {
+            deletion.new_start = match stops.remove(partition) {
+                None => continue,
+                Some(Ok(Stop::Found(offset))) => Ok(offset.max(deletion.log.start)),
+                Some(Ok(Stop::Undated(offset))) => Err(format!(
+                    "records of {partition} have no timestamps, the first at offset {offset}, so none was deleted there; use \
+                     --before-offset"
+                )),
+                Some(Ok(Stop::Unfinished)) => {
+                    Err(format!("{partition} was not read to its first newer record"))
+                }
+                Some(Err(cause)) => Err(format!(
+                    "the timestamps of {partition} cannot be checked, so nothing was deleted there: {cause}"
+                )),
+            };
+        }
+        Ok(())
+    }
+
+    fn show(&self, plan: &Plan, report: &mut Report) {
         let mut rows = Vec::new();
-        for Deletion { partition, start, end, new_start } in plan {
+        for (partition, Deletion { log, new_start, .. }) in plan {
             let (topic, index) = (&*partition.topic, partition.partition);
-            report.item(json!({
+            let item = json!({
                 "topic": topic,
                 "partition": index,
-                "previous_log_start_offset": start,
-                "log_start_offset": new_start,
-                "log_end_offset": end,
-                "executed": !self.dry_run,
-            }));
+                "previous_log_start_offset": log.start,
+                "log_start_offset": new_start.as_ref().ok(),
+                "log_end_offset": log.end,
+                "executed": !self.dry_run && new_start.is_ok(),
+            });
+            let item = report.with_error(item, new_start.clone().map(drop).map_err(Into::into));
+            report.item(item);
             rows.push(vec![
                 topic.to_owned(),
                 index.to_string(),
-                start.to_string(),
-                new_start.to_string(),
-                end.to_string(),
+                log.start.to_string(),
+                optional(new_start.as_ref().ok()),
+                log.end.to_string(),
             ]);
         }
         report.table("TOPIC PARTITION PREVIOUS-START-OFFSET LOG-START-OFFSET LOG-END-OFFSET", rows);
@@ -160,51 +211,29 @@ impl Delete {
     }
 }
 
-/// A search by time that finds nothing does not prove that all records are older. It misses those without a timestamp, and Kafka
-/// ends it in the first segment that has a later timestamp, even if that record has been deleted.
-async fn require_older(
-    admin: &Admin,
-    partitions: &[TopicPartition],
-    ms: i64,
-    ends: &BTreeMap<TopicPartition, i64>,
-) -> Outcome {
-    if partitions.is_empty() {
-        return Ok(());
-    }
-    let dated = lookup(admin, partitions, OffsetSpec::Timestamp(0)).await?;
-    let newest = admin.list_newest(partitions).await?;
-    for partition in partitions {
-        let newest = newest.get(partition).filter(|it| Some(&it.offset) < ends.get(partition));
-        let reason = if !dated.contains_key(partition) {
-            "have no timestamps"
-        } else if newest.is_some_and(|it| it.timestamp_ms >= Some(ms)) {
-            "may include newer ones that the broker's search by time does not find"
-        } else {
-            continue;
-        };
-        return Err(format!(
-            "the records of {partition} {reason}, so nothing was deleted; use --before-offset"
-        )
-        .into());
-    }
-    Ok(())
+/// The partitions that lose records, each with its new start offset.
+fn affected(plan: &Plan) -> impl Iterator<Item = (&TopicPartition, &Deletion, i64)> {
+    plan.iter().filter_map(|(partition, it)| {
+        Some((partition, it, *it.new_start.as_ref().ok().filter(|offset| **offset > it.log.start)?))
+    })
 }
 
-fn ask(plan: &[Deletion]) -> Outcome {
-    let affected = plan.iter().filter(|it| it.new_start > it.start);
-    let lines: Vec<_> = (affected.clone())
-        .map(|it| {
-            let kept = it.end - it.new_start;
-            format!("{}: offsets {} to {}, which leaves {kept}", it.partition, it.start, it.new_start - 1)
-        })
-        .collect();
+fn ask(plan: &Plan) -> Outcome {
+    let (mut lines, mut records) = (Vec::new(), 0_u64);
+    for (partition, Deletion { log, .. }, new_start) in affected(plan) {
+        let kept = log.end - new_start;
+        lines.push(format!("{partition}: offsets {} to {}, which leaves {kept}", log.start, new_start - 1));
+        // Transaction markers and the gaps of compaction take offsets too, so the sum is an upper bound.
+        records = records.saturating_add(new_start.abs_diff(log.start));
+    }
     if lines.is_empty() {
         return Ok(());
     }
-    // Transaction markers and the gaps of compaction take offsets too, so the sum is an upper bound.
-    let records = affected.map(|it| it.new_start.abs_diff(it.start)).fold(0, u64::saturating_add);
     let what =
         format!("up to {} in {}", counted(records, "record"), counted(lines.len() as u64, "partition"));
+    let mut refused = Vec::from_iter(plan.values().filter_map(|it| it.new_start.clone().err()));
+    refused.dedup();
+    lines.extend(refused);
     let refusal = format!("this would delete {what}; check with --dry-run, and add --force");
     if confirm(&lines, &format!("Delete {what}?"), &refusal)? {
         Ok(())
@@ -213,25 +242,23 @@ fn ask(plan: &[Deletion]) -> Outcome {
     }
 }
 
-/// Deletes one topic's records at a time, and returns the partitions of the topics for which that has succeeded.
-async fn execute(admin: &Admin, mut plan: Vec<Deletion>, report: &mut Report) -> Vec<Deletion> {
-    let mut failed = Vec::new();
-    for topic in plan.chunk_by_mut(|a, b| a.partition.topic == b.partition.topic) {
-        let affected = topic.iter().filter(|it| it.new_start > it.start);
-        let before: Vec<_> = affected.map(|it| (it.partition.clone(), it.new_start)).collect();
-        let outcome = admin.delete_records(&before).await.map_err(|error| match error.code() {
-            Some(ErrorCode::POLICY_VIOLATION) => {
-                format!("{error}; the topic's cleanup.policy must include delete").into()
-            }
-            _ => error.into(),
+/// Deletes the records, and replaces each planned start offset with the leader's result.
+async fn execute(admin: &Admin, plan: &mut Plan) -> Outcome {
+    let deletions: BTreeMap<_, _> = affected(plan)
+        .map(|(partition, it, new_start)| {
+            let seen = SeenLog { topic_id: it.topic_id.clone(), leader_epoch: it.log.leader_epoch };
+            (partition.clone(), (new_start, seen))
+        })
+        .collect();
+    let outcomes = admin.delete_seen_records(&deletions).await;
+    let mut outcomes = outcomes.map_err(|error| format!("{error}; nothing was deleted"))?;
+    for (partition, deletion) in plan {
+        let Some(outcome) = outcomes.remove(partition) else { continue };
+        deletion.new_start = outcome.map_err(|error| match error.code() {
+            Some(ErrorCode::POLICY_VIOLATION) => format!("{error}; {NEEDS_DELETE_POLICY}"),
+            _ if error.is_retriable() => format!("{error}; the records may be deleted or not"),
+            _ => error.to_string(),
         });
-        match report.note(outcome) {
-            Some(starts) => {
-                topic.iter_mut().for_each(|it| it.new_start = *starts.get(&it.partition).unwrap_or(&it.start))
-            }
-            None => failed.push(topic[0].partition.topic.clone()),
-        }
     }
-    plan.retain(|it| !failed.contains(&it.partition.topic));
-    plan
+    Ok(())
 }

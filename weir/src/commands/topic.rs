@@ -12,7 +12,7 @@ use weir_client::{
 
 use super::admin::{AdminArgs, Outcome, Report, commas, wrong_arguments};
 use super::connection::name_value;
-use super::figures::Figures;
+use super::figures::{Figures, Moves};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -183,8 +183,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
                 report.line(&topic.name);
                 report.item(json!({ "topic": topic.name, "internal": topic.is_internal }));
             } else {
-                let outcome = arguments.change(admin, topic, report).await;
-                report.note(outcome);
+                arguments.change(admin, topic, report).await;
             }
         }
         Ok(())
@@ -249,11 +248,9 @@ impl Arguments {
             }
         }
         // A word that is no topic shows that something else was meant, as in `weir topic delete records orders`.
-        if self.delete && selections.len() > 1 && !missing.is_empty() {
-            let missing = missing.join(", ");
-            return Err(
-                format!("{missing}, so nothing was deleted; correct the names, or add --if-exists").into()
-            );
+        if (self.delete || self.alter) && selections.len() > 1 && !missing.is_empty() {
+            let (missing, done) = (missing.join(", "), if self.delete { "deleted" } else { "changed" });
+            return Err(format!("{missing}, so nothing was {done}; correct the names").into());
         }
         for text in missing {
             report.note::<()>(Err(text.into()));
@@ -266,31 +263,43 @@ impl Arguments {
     }
 
     /// Adds partitions with `--alter`, or deletes the topic with `--delete`.
-    async fn change(&self, admin: &Admin, topic: &TopicDescription, report: &mut Report) -> Outcome {
+    async fn change(&self, admin: &Admin, topic: &TopicDescription, report: &mut Report) {
         let name = &topic.name;
         if self.delete {
-            match admin.delete_topic(name).await {
+            let outcome = match admin.delete_topic(name).await {
                 Err(error)
-                    if self.if_exists && error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {}
-                outcome => outcome?,
-            }
-            report.line(&format!("Deleted topic {name}."));
-            report.item(json!({ "topic": name, "deleted": true }));
+                    if self.if_exists && error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) =>
+                {
+                    Ok(())
+                }
+                outcome => outcome.map_err(Into::into),
+            };
+            report.change(
+                json!({ "topic": name }),
+                "deleted",
+                outcome,
+                Some(&format!("Deleted topic {name}.")),
+            );
         } else if let Some(total) = self.partitions {
             let mut partitions = NewPartitions::increase_to(total);
             if !self.replica_assignment.is_empty() {
                 let added = self.replica_assignment.iter().skip(topic.partitions.len());
                 partitions = partitions.replica_assignment(added.cloned());
             }
-            admin.create_partitions(name, partitions).await?;
-            report.line(&format!("Topic {name} now has {total} partitions."));
-            report.item(json!({ "topic": name, "partition_count": total }));
+            let outcome = admin.create_partitions(name, partitions).await.map_err(Into::into);
+            let item = json!({ "topic": name, "partition_count": outcome.is_ok().then_some(total) });
+            report.change(
+                item,
+                "altered",
+                outcome,
+                Some(&format!("Topic {name} now has {total} partitions.")),
+            );
         }
-        Ok(())
     }
 
     async fn describe(&self, admin: &Admin, topics: &[TopicDescription], report: &mut Report) -> Outcome {
         let mut figures = Figures::new(admin, self.admin.timeout());
+        let moves = figures.moves(topics).await;
         // Describe in chunks, because all configs of a topic take far more memory than the few that are
         // printed.
         for topics in topics.chunks(100) {
@@ -299,19 +308,24 @@ impl Arguments {
             let mut shown = Vec::new();
             for (topic, resource) in topics.iter().zip(&resources) {
                 let configs = configs.remove(resource).transpose().map_err(Into::into);
-                shown.extend(self.filter(topic, report.note(configs).flatten().unwrap_or_default()));
+                shown.extend(self.filter(topic, &moves, report.note(configs).flatten().unwrap_or_default()));
             }
             let logs = Logs::of(&shown, &mut figures).await;
-            shown.iter().for_each(|it| it.print(&logs, report));
+            shown.iter().for_each(|it| it.print(&logs, &moves, report));
         }
         Ok(())
     }
 
     /// Whether the partition matches one of the filter flags, or `None` if no filter is set.
-    fn passes_filters(&self, partition: &PartitionDescription, min_isr: Option<usize>) -> Option<bool> {
+    fn passes_filters(
+        &self,
+        partition: &PartitionDescription,
+        factor: usize,
+        min_isr: Option<usize>,
+    ) -> Option<bool> {
         let (isr, is_offline) = (partition.isr.len(), partition.leader.is_none());
         let filters = [
-            (self.under_replicated_partitions, isr < partition.replicas.len()),
+            (self.under_replicated_partitions, isr < factor),
             (self.unavailable_partitions, is_offline),
             (self.under_min_isr_partitions, is_offline || min_isr.is_some_and(|min| isr < min)),
             (self.at_min_isr_partitions, min_isr == Some(isr)),
@@ -319,14 +333,12 @@ impl Arguments {
         filters.iter().filter(|(is_set, _)| *is_set).map(|(_, passes)| *passes).reduce(|a, b| a || b)
     }
 
-    fn filter<'a>(&self, topic: &'a TopicDescription, configs: Configs) -> Option<Shown<'a>> {
+    fn filter<'a>(&self, topic: &'a TopicDescription, moves: &Moves, configs: Configs) -> Option<Shown<'a>> {
         let min_isr = configs.get("min.insync.replicas").and_then(|entry| entry.value.as_ref()?.parse().ok());
-        let is_filtered =
-            topic.partitions.iter().any(|partition| self.passes_filters(partition, min_isr).is_some());
+        let passes = |it| self.passes_filters(it, moves.replication_factor(&topic.name, it), min_isr);
+        let is_filtered = topic.partitions.iter().any(|partition| passes(partition).is_some());
         let mut partitions: Vec<_> = topic.partitions.iter().collect();
-        partitions.retain(|partition| {
-            !self.topics_with_overrides && self.passes_filters(partition, min_isr) != Some(false)
-        });
+        partitions.retain(|partition| !self.topics_with_overrides && passes(partition) != Some(false));
         let has_overrides = configs.values().any(|entry| entry.source == ConfigSource::DynamicTopic);
         let is_hidden =
             (is_filtered && partitions.is_empty()) || (self.topics_with_overrides && !has_overrides);
@@ -369,13 +381,14 @@ impl Logs {
 }
 
 impl Shown<'_> {
-    fn print(&self, logs: &Logs, report: &mut Report) {
+    fn print(&self, logs: &Logs, moves: &Moves, report: &mut Report) {
         let Self { topic, configs, partitions, is_filtered } = self;
         let configs: BTreeMap<_, _> = (configs.iter())
             .filter(|(_, entry)| entry.source != ConfigSource::Default)
             .map(|(name, entry)| (name, entry.value.as_deref()))
             .collect();
-        let replication_factor = topic.partitions.first().map_or(0, |partition| partition.replicas.len());
+        let replication_factor =
+            topic.partitions.first().map_or(0, |it| moves.replication_factor(&topic.name, it));
         let name = format!("Topic: {}", topic.name);
         if !is_filtered {
             let configs = configs.iter().map(|(name, value)| format!("{name}={}", value.unwrap_or("null")));

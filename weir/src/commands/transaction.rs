@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use clap::{Args, Subcommand, value_parser};
 use jiff::Timestamp;
 use serde_json::{Value, json};
-use weir_client::{Admin, OpenTransaction, TransactionDescription};
+use weir_client::{Admin, ErrorCode, OpenTransaction, TransactionDescription};
 
 use super::admin::{AdminArgs, Outcome, Report, commas, optional, wrong_arguments};
 use super::connection::warn;
@@ -16,6 +16,8 @@ Examples:
   weir transaction list --state ongoing
   weir transaction find-hanging
   weir transaction abort orders --partition 0 --start-offset 5000";
+
+const STATE_TOPIC: &str = "__transaction_state";
 
 const STATES: [&str; 7] = [
     "Empty",
@@ -62,7 +64,7 @@ enum Action {
         /// The transaction's first offset, as find-hanging prints it
         #[arg(long, value_name = "OFFSET", value_parser = value_parser!(i64).range(0..))]
         start_offset: i64,
-        /// Also abort a transaction that its coordinator still has; a later commit then lacks this partition's records
+        /// Also abort a transaction that its coordinator has or may have; a later commit then lacks this partition's records
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -100,8 +102,7 @@ async fn list(admin: &Admin, states: &[String], report: &mut Report) -> Outcome 
     let states: Vec<_> = STATES.into_iter().filter(is_wanted).map(str::to_owned).collect();
     let mut rows = Vec::new();
     for it in admin.list_transactions(&states, &[]).await? {
-        let partitions =
-            it.partitions.iter().map(|it| json!({ "topic": &*it.topic, "partition": it.partition }));
+        let partitions = it.partitions.iter().map(partitions::to_json);
         report.item(json!({
             "transactional_id": it.transactional_id,
             "coordinator_id": it.coordinator_id,
@@ -122,6 +123,24 @@ async fn list(admin: &Admin, states: &[String], report: &mut Report) -> Outcome 
 async fn owners(admin: &Admin, open: &[OpenTransaction]) -> Outcome<Vec<TransactionDescription>> {
     let ids = Vec::from_iter(BTreeSet::from_iter(open.iter().map(|it| it.producer_id)));
     Ok(if ids.is_empty() { Vec::new() } else { admin.list_transactions(&[], &ids).await? })
+}
+
+/// Fails if a transactional id could be missing from the coordinators' lists, because its transaction would then look hanging.
+async fn require_all_owners_listed(admin: &Admin) -> Outcome {
+    let doubt = |cause: &str| Err(format!("a live transaction can look hanging, because {cause}").into());
+    if !admin.may_describe_any_transaction().await? {
+        return doubt("you lack Describe on all transactional ids");
+    }
+    match admin.describe_topic(STATE_TOPIC).await {
+        Ok(topic) => match topic.partitions.iter().find(|it| it.leader.is_none()) {
+            Some(it) => {
+                doubt(&format!("{STATE_TOPIC}-{} has no leader, so a coordinator is offline", it.partition))
+            }
+            None => Ok(()),
+        },
+        Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => Ok(()),
+        Err(error) => doubt(&format!("the coordinators are unknown: {error}")),
+    }
 }
 
 /// Whether the coordinator of `owner` will end the transaction. A transaction hangs if none will.
@@ -151,6 +170,11 @@ async fn find_hanging(admin: &Admin, scopes: &[TopicScope], minutes: u32, report
     open.retain(|it| !owners.iter().any(|owner| will_end(owner, it)));
     let (hanging, recent): (Vec<_>, Vec<_>) = (still_open(admin, &open).await?.into_iter())
         .partition(|it| age_ms(it.last_timestamp_ms) >= i64::from(minutes) * 60_000);
+    if !hanging.is_empty()
+        && let Err(doubt) = require_all_owners_listed(admin).await
+    {
+        warn(&doubt.to_string());
+    }
     if !recent.is_empty() {
         warn(&format!(
             "open transactions without a coordinator that have a record of the last {minutes} minutes: {}; \
@@ -210,11 +234,12 @@ async fn abort(
         if let Some(owner) = owners(admin, one).await?.iter().find(|owner| will_end(owner, open)) {
             return Err(format!(
                 "the transaction does not hang: the coordinator of {:?} has it in state {} and will end it, at the latest \
-                 after its timeout; --force aborts it anyway, and a commit would then lack the records of {partition}",
+                 after its timeout; after an abort, a commit would lack the records of {partition}",
                 owner.transactional_id, owner.state
             )
             .into());
         }
+        require_all_owners_listed(admin).await.map_err(|doubt| format!("nothing was aborted: {doubt}"))?;
         // A marker names no offset, so it would abort the producer's next transaction.
         if still_open(admin, one).await?.is_empty() {
             return Err("the transaction has ended meanwhile, so nothing was aborted".into());

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, ValueEnum, value_parser};
 use rustix::termios::{self, LocalModes, OptionalActions};
-use serde_json::json;
+use serde_json::{Value, json};
 use weir_client::{ScramCredentials, ScramMechanism, ScramPassword};
 
 use super::admin::{AdminArgs, Report};
@@ -99,7 +99,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
         Action::List(args) => args.run(async |admin, report| {
             for (user, credentials) in admin.list_scram_users().await? {
                 report.line(&user);
-                item(report, &user, &credentials);
+                report.item(to_json(&user, &credentials));
             }
             Ok(())
         }),
@@ -111,7 +111,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
                 };
                 let mut rows = Vec::new();
                 for (user, credentials) in users {
-                    item(report, &user, &credentials);
+                    report.item(to_json(&user, &credentials));
                     rows.extend(credentials.iter().map(|(mechanism, count)| {
                         vec![user.clone(), mechanism.to_string(), count.to_string()]
                     }));
@@ -127,22 +127,29 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
             if credentials.is_empty() {
                 return Err(format!("user {name:?} has no credential for that mechanism").into());
             }
-            for mechanism in credentials.keys() {
-                admin.delete_scram_password(name, *mechanism).await?;
-                report.line(&format!("Deleted the {mechanism} credential of user {name}."));
+            let mut failures = Vec::new();
+            for mechanism in Vec::from_iter(credentials.keys().copied()) {
+                match admin.delete_scram_password(name, mechanism).await {
+                    Ok(()) => report.line(&format!("Deleted the {mechanism} credential of user {name}.")),
+                    Err(error) => {
+                        credentials.remove(&mechanism);
+                        failures.push(error.to_string());
+                    }
+                }
             }
-            item(report, name, &credentials);
+            let outcome = if failures.is_empty() { Ok(()) } else { Err(failures.join("; ").into()) };
+            report.change(to_json(name, &credentials), "deleted", outcome, None);
             Ok(())
         }),
     }
 }
 
-fn item(report: &mut Report, user: &str, credentials: &ScramCredentials) {
+fn to_json(user: &str, credentials: &ScramCredentials) -> Value {
     let credentials: Vec<_> = credentials
         .iter()
         .map(|(mechanism, count)| json!({ "mechanism": mechanism.to_string(), "iterations": count }))
         .collect();
-    report.item(json!({ "user": user, "credentials": credentials }));
+    json!({ "user": user, "credentials": credentials })
 }
 
 impl Create {
@@ -153,24 +160,27 @@ impl Create {
         let passwords = || {
             mechanisms.iter().map(|it| ScramPassword::new(&self.name, *it, &text).iterations(self.iterations))
         };
-        let done = |report: &mut Report| {
-            mechanisms
-                .iter()
-                .for_each(|it| report.line(&format!("Set the {it} password of user {}.", self.name)));
-            item(report, &self.name, &mechanisms.iter().map(|it| (*it, self.iterations)).collect());
+        let done = |report: &mut Report, set: &[ScramMechanism], outcome| {
+            set.iter().for_each(|it| report.line(&format!("Set the {it} password of user {}.", self.name)));
+            let item = to_json(&self.name, &set.iter().map(|it| (*it, self.iterations)).collect());
+            let item = report.with_error(item, outcome);
+            report.item(item);
         };
         let Some(config) = config else {
             return self.admin.run(async |admin, report| {
-                for password in passwords() {
-                    admin.set_scram_password(&password).await?;
+                for (count, password) in passwords().enumerate() {
+                    if let Err(error) = admin.set_scram_password(&password).await {
+                        done(report, &mechanisms[..count], Err(error.into()));
+                        return Ok(());
+                    }
                 }
-                done(report);
+                done(report, mechanisms, Ok(()));
                 Ok(())
             });
         };
         offline::set_passwords(&config, passwords())?;
         self.admin.report(|report| {
-            done(report);
+            done(report, mechanisms, Ok(()));
             Ok(())
         })
     }

@@ -19,8 +19,8 @@ Examples:
   weir cluster -b localhost:9092
   weir cluster wait-healthy -b a:9092,b:9092,c:9092 --brokers 3 --timeout 1800000
 
-A cluster is healthy if every broker responds, every partition has a leader and all replicas in sync, and every voter is caught
-up. wait-healthy exits with 0 once that has held for two seconds, and with 3 if it has not within --timeout.";
+A cluster is healthy if every broker responds, every partition has a leader and is not under-replicated, and every voter is
+caught up. wait-healthy exits with 0 once that has held for two seconds, and with 3 if it has not within --timeout.";
 
 const UNHEALTHY: u8 = 3;
 const DEFAULT_WAIT: Duration = Duration::from_secs(60);

@@ -9,6 +9,7 @@ use weir_client::{
 use weir_protocol::messages::ErrorCode;
 
 use crate::commands::admin::commas;
+use crate::commands::figures::{Figures, Moves};
 
 /// The lag at which a voter counts as behind. A voter fetches at least twice a second.
 pub(super) const MAX_VOTER_LAG: Duration = Duration::from_secs(2);
@@ -62,7 +63,8 @@ impl Survey {
         }
         let topics = admin.list_topics().await?;
         survey.find_hidden_topics(admin, &topics).await?;
-        survey.count_partitions(topics);
+        let moves = Figures::new(admin, None).moves(&topics).await;
+        survey.count_partitions(topics, &moves);
         survey.quorum =
             survey.unless_temporary("no active controller responds", admin.describe_quorum().await)?;
         for voter in
@@ -106,7 +108,7 @@ impl Survey {
         Ok(())
     }
 
-    fn count_partitions(&mut self, topics: Vec<TopicDescription>) {
+    fn count_partitions(&mut self, topics: Vec<TopicDescription>, moves: &Moves) {
         let mut behind = BTreeSet::new();
         for topic in topics {
             self.partitions += topic.partitions.len();
@@ -115,9 +117,12 @@ impl Survey {
                     let broker = self.brokers.entry(*id).or_default();
                     broker.replicas += 1;
                     broker.leaders += usize::from(partition.leader == Some(*id));
-                    behind.extend((!partition.isr.contains(id)).then_some(*id));
                 }
-                if partition.leader.is_none() || partition.isr.len() < partition.replicas.len() {
+                if partition.leader.is_none()
+                    || partition.isr.len() < moves.replication_factor(&topic.name, &partition)
+                {
+                    behind
+                        .extend(partition.replicas.iter().filter(|id| !partition.isr.contains(id)).copied());
                     self.under_replicated.push((topic.name.clone(), partition));
                 }
             }

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use weir_client::{Consumer, ConsumerConfig, IsolationLevel, OffsetReset};
+use weir_client::{Consumer, ConsumerConfig};
 
 use crate::commands::admin::Outcome;
 use crate::console::Ends;
@@ -13,8 +13,8 @@ use crate::console::Ends;
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Removes from `groups` those that have committed, or gained or lost a member, at or after `since_ms`. It fails if the topic
-/// cannot be read to its end, or if reading it makes no progress for `timeout`.
+/// Removes from `groups` those that have committed, or gained or lost a member, at or after `since_ms`. A commit in an open
+/// transaction counts too. It fails if the topic cannot be read to its end, or if reading it makes no progress for `timeout`.
 pub(super) async fn retain_idle(
     groups: &mut BTreeSet<String>,
     since_ms: i64,
@@ -34,9 +34,6 @@ async fn remove_active(
     config: ConsumerConfig,
     timeout: Duration,
 ) -> Outcome {
-    // An offset in an open transaction also counts as activity.
-    let config = config.isolation_level(IsolationLevel::ReadUncommitted);
-    let config = config.enable_auto_commit(false).auto_offset_reset(OffsetReset::Earliest);
     let mut consumer = Consumer::connect(config).await?;
     let handle = consumer.handle();
     let partitions = handle.partitions_for(OFFSETS_TOPIC).await?;

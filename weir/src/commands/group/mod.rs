@@ -1,17 +1,17 @@
 //! `weir group`: the flags of `kafka-consumer-groups.sh`, and listing and deleting groups.
 
+mod by_time;
 mod csv;
 mod describe;
 mod idle;
 mod reset;
 
-use std::collections::BTreeSet;
-use std::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
 use clap::{ArgGroup, Args};
 use serde_json::json;
-use weir_client::{Admin, ErrorCode, GroupDescription, GroupListing};
+use weir_client::{Admin, ErrorCode, GroupDescription, GroupListing, TopicPartition};
 
 use super::admin::{AdminArgs, Outcome, Report, commas, optional, wrong_arguments};
 use super::offsets::ago_ms;
@@ -24,8 +24,7 @@ Examples:
   weir group reset-offsets billing --topic orders --by-duration PT1H --execute
   weir group -b broker-1:9092 --delete --all-groups --prefix console-consumer- --idle-for P1D";
 
-/// The default of `--timeout`.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const STOP_CONSUMERS: &str = "stop the group's consumers first";
 
 const STATES: [&str; 8] = [
     "Empty",
@@ -67,6 +66,9 @@ pub(crate) struct Arguments {
     /// A group's id; repeatable
     #[arg(long, short = 'G', value_parser = NonEmptyStringValueParser::new())]
     group: Vec<String>,
+    /// Added by `action_forms` if a group is named by a plain word
+    #[arg(long, hide = true)]
+    named_by_word: bool,
     /// All consumer groups; with --describe or --idle-for, also share and streams groups
     #[arg(long)]
     all_groups: bool,
@@ -121,14 +123,23 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
             describe::run(arguments, admin, &groups, report).await;
             return Ok(());
         }
+        let mut topics = Vec::new();
+        for topic in arguments.topic.iter().flatten() {
+            let partitions = report.note(topic.resolve(admin).await);
+            topics.extend(partitions.map(|partitions| (&topic.name, Vec::from_iter(partitions.into_keys()))));
+        }
         for group in &groups {
             if arguments.delete {
-                let outcome = delete(admin, group, report).await;
-                report.note(outcome);
+                let outcome = admin.delete_group(group).await.map_err(|error| explained(group, error));
+                report.change(
+                    json!({ "group": group }),
+                    "deleted",
+                    outcome,
+                    Some(&format!("Deleted group {group}.")),
+                );
             }
-            for topic in arguments.topic.iter().flatten() {
-                let outcome = delete_offsets(admin, group, topic, report).await;
-                report.note(outcome);
+            for (topic, partitions) in &topics {
+                delete_offsets(admin, group, topic, partitions, report).await;
             }
         }
         Ok(())
@@ -142,7 +153,17 @@ impl Arguments {
             let of_all_types = self.describe || self.idle_for.is_some();
             return Ok(self.select(admin, of_all_types).await?.into_iter().map(|it| it.group_id).collect());
         }
-        Ok(self.group.iter().cloned().collect())
+        let ids: BTreeSet<_> = self.group.iter().cloned().collect();
+        // A word that is no group shows that something else was meant, as in `weir group delete offsets billing`.
+        if self.named_by_word && ids.len() > 1 && !self.describe {
+            for id in &ids {
+                if find(admin, id).await?.is_none() {
+                    let advice = "correct the words, or name each group with --group";
+                    return Err(format!("{}, so nothing was changed; {advice}", not_found(id)).into());
+                }
+            }
+        }
+        Ok(ids)
     }
 
     /// The groups that pass `--prefix` and `--idle-for`.
@@ -152,7 +173,7 @@ impl Arguments {
         if let Some(since_ms) = self.idle_for {
             let empty = groups.iter().filter(|group| group.state.as_deref() == Some("Empty"));
             let mut ids = empty.map(|group| group.group_id.clone()).collect();
-            let timeout = self.admin.timeout().unwrap_or(TIMEOUT);
+            let timeout = self.admin.api_timeout();
             idle::retain_idle(&mut ids, since_ms, self.admin.consumer_config()?, timeout).await?;
             groups.retain(|group| ids.contains(&group.group_id));
         }
@@ -218,25 +239,32 @@ fn not_found(group: &str) -> Box<dyn std::error::Error> {
 fn explained(group: &str, error: weir_client::Error) -> Box<dyn std::error::Error> {
     match error.code() {
         Some(ErrorCode::GROUP_ID_NOT_FOUND) => not_found(group),
-        Some(ErrorCode::NON_EMPTY_GROUP | ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC) => {
-            format!("{error}; stop the group's consumers first").into()
-        }
+        Some(ErrorCode::NON_EMPTY_GROUP) => format!("{error}; {STOP_CONSUMERS}").into(),
         _ => error.into(),
     }
 }
 
-async fn delete(admin: &Admin, group: &str, report: &mut Report) -> Outcome {
-    admin.delete_group(group).await.map_err(|error| explained(group, error))?;
-    report.line(&format!("Deleted group {group}."));
-    report.item(json!({ "group": group, "deleted": true }));
-    Ok(())
-}
-
-async fn delete_offsets(admin: &Admin, group: &str, topic: &TopicScope, report: &mut Report) -> Outcome {
-    let partitions = Vec::from_iter(topic.resolve(admin).await?.into_keys());
-    admin.delete_group_offsets(group, &partitions).await.map_err(|error| explained(group, error))?;
-    let indexes: Vec<_> = partitions.iter().map(|partition| partition.partition).collect();
-    report.line(&format!("Deleted the offsets of group {group} in {}:{}.", topic.name, commas(&indexes)));
-    report.item(json!({ "group": group, "topic": topic.name, "partitions": indexes, "deleted": true }));
-    Ok(())
+/// Reports the partitions of a topic that have the same result together.
+async fn delete_offsets(
+    admin: &Admin,
+    group: &str,
+    topic: &str,
+    partitions: &[TopicPartition],
+    report: &mut Report,
+) {
+    let mut by_failure: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (partition, outcome) in admin.delete_group_offsets_by_partition(group, partitions).await {
+        let failure = outcome.err().map(|error| match error.code() {
+            Some(code @ ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC) => {
+                format!("group {group:?} still reads topic {topic:?}: {code}; {STOP_CONSUMERS}")
+            }
+            _ => explained(group, error).to_string(),
+        });
+        by_failure.entry(failure).or_default().push(partition.partition);
+    }
+    for (failure, indexes) in by_failure {
+        let success = format!("Deleted the offsets of group {group} in {topic}:{}.", commas(&indexes));
+        let item = json!({ "group": group, "topic": topic, "partitions": indexes });
+        report.change(item, "deleted", failure.map_or(Ok(()), |text| Err(text.into())), Some(&success));
+    }
 }

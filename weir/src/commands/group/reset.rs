@@ -5,17 +5,27 @@ use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args, value_parser};
 use serde_json::json;
-use weir_client::{Admin, OffsetAndMetadata, OffsetSpec, Offsets, TopicPartition};
+use weir_client::{AclOperation, Admin, ErrorCode, OffsetAndMetadata, TopicPartition};
 
-use super::{Arguments, csv, find, not_found};
-use crate::commands::admin::{Outcome, Report, optional, wrong_arguments};
+use super::{Arguments, by_time, csv, find, not_found};
+use crate::commands::admin::{AdminArgs, Outcome, Report, optional, wrong_arguments};
 use crate::commands::connection::{read_text, warn};
-use crate::commands::offsets::{ago_ms, datetime_ms, lookup};
+use crate::commands::offsets::{Log, ago_ms, datetime_ms, logs};
+use crate::commands::partitions::{require_permissions, topics_of};
 
 /// The size limit of a CSV file, which is enough for about a million partitions.
 const MAX_CSV_BYTES: u64 = 64 << 20;
 
 type Plan = BTreeMap<TopicPartition, i64>;
+
+/// The reset of one partition.
+struct Change {
+    previous: Option<i64>,
+    /// The new offset, or why its commit has failed.
+    new: Outcome<i64>,
+}
+
+type Changes = BTreeMap<TopicPartition, Change>;
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Resetting offsets", group = ArgGroup::new("target"))]
@@ -81,9 +91,11 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), String> {
         }
         let mut rows = Vec::new();
         for group in &groups {
-            let outcome = reset.reset(admin, group, &scope, file.as_ref()).await;
-            if let Some((committed, plan)) = report.note(outcome) {
-                rows.extend(reset.show(group, is_single, &committed, &plan, report));
+            match reset.reset(admin, &arguments.admin, group, &scope, file.as_ref()).await {
+                Ok(changes) => rows.extend(reset.show(group, is_single, changes, report)),
+                Err(error) => {
+                    report.change(json!({ "group": group, "offsets": [] }), "executed", Err(error), None)
+                }
             }
         }
         if !rows.is_empty() && !reset.execute && !reset.dry_run {
@@ -114,10 +126,11 @@ impl ResetArgs {
     async fn reset(
         &self,
         admin: &Admin,
+        arguments: &AdminArgs,
         id: &str,
         scope: &BTreeSet<TopicPartition>,
         file: Option<&csv::Plans>,
-    ) -> Outcome<(Offsets, Plan)> {
+    ) -> Outcome<Changes> {
         let group = find(admin, id).await?;
         if let Some(group) = group.as_ref().filter(|group| group.state != "Empty") {
             let (state, count) = (&group.state, group.members.len());
@@ -126,54 +139,64 @@ impl ResetArgs {
             )
             .into());
         }
+        if group.as_ref().is_some_and(|group| group.group_type == "share") {
+            return Err(format!("group {id:?} is a share group; reset it with kafka-share-groups.sh").into());
+        }
         if group.is_none() && self.all_topics {
             return Err(not_found(id));
         }
-        let committed = admin.group_offsets(id).await?;
         let from_file = file.and_then(|file| file.get(&None).or_else(|| file.get(&Some(id.to_owned()))));
-        let partitions = match from_file {
+        let partitions: Vec<_> = match from_file {
             Some(offsets) => offsets.keys().cloned().collect(),
             None if file.is_some() => return Err(format!("the file has no offsets for group {id:?}").into()),
-            None if self.all_topics => committed.keys().cloned().collect(),
-            None => scope.clone(),
+            None if self.all_topics => admin.group_offsets(id).await?.into_keys().collect(),
+            None => scope.iter().cloned().collect(),
         };
         if partitions.is_empty() {
             warn(&format!("group {id:?} has no committed offsets; name its topics with --topic"));
         }
-        let plan = self.plan(admin, id, &partitions, &committed, from_file).await?;
+        let logs = logs(admin, &partitions).await?;
+        // The real run also checks this, so that it commits all partitions or none. An export changes nothing.
+        if self.execute || !self.export {
+            require_commit_permissions(admin, id, &partitions).await?;
+        }
+        let committed = match group {
+            Some(_) => admin.group_offsets_in(id, &partitions).await?,
+            None => BTreeMap::new(),
+        };
+        let at_time = match self.to_datetime.or(self.by_duration) {
+            Some(ms) => Some(by_time::offsets(admin, arguments, &logs, ms).await?),
+            None => None,
+        };
+        let plan = self.plan(id, &logs, &committed, at_time.as_ref().or(from_file))?;
         if group.is_none() {
             warn(&format!("group {id:?} did not exist; --execute creates it"));
         }
+        let mut outcomes = BTreeMap::new();
         if self.execute {
             let offsets =
                 plan.iter().map(|(partition, offset)| (partition.clone(), OffsetAndMetadata::new(*offset)));
-            admin.alter_group_offsets(id, &offsets.collect()).await?;
+            outcomes = admin.alter_group_offsets_by_partition(id, &offsets.collect()).await?;
         }
-        Ok((committed, plan))
+        let change = |(partition, offset)| {
+            let new = outcomes.remove(&partition).unwrap_or(Ok(())).map(|()| offset).map_err(Into::into);
+            let previous = committed.get(&partition).copied().flatten();
+            (partition, Change { previous, new })
+        };
+        Ok(plan.into_iter().map(change).collect())
     }
 
-    async fn plan(
+    /// `given` has the offsets of a file or of a time.
+    fn plan(
         &self,
-        admin: &Admin,
         id: &str,
-        partitions: &BTreeSet<TopicPartition>,
-        committed: &Offsets,
-        from_file: Option<&Plan>,
+        logs: &BTreeMap<TopicPartition, Log>,
+        committed: &BTreeMap<TopicPartition, Option<i64>>,
+        given: Option<&Plan>,
     ) -> Outcome<Plan> {
-        // Look up the log end offset before the offset for the timestamp, so that a record appended between the two lookups
-        // is not skipped.
-        let starts = lookup(admin, partitions, OffsetSpec::Earliest).await?;
-        let ends = lookup(admin, partitions, OffsetSpec::Latest).await?;
-        let at_time = match self.to_datetime.or(self.by_duration) {
-            Some(ms) => Some(lookup(admin, partitions, OffsetSpec::Timestamp(ms)).await?),
-            None => None,
-        };
         let mut plan = Plan::new();
-        for partition in partitions {
-            let (Some(&start), Some(&end)) = (starts.get(partition), ends.get(partition)) else {
-                return Err(format!("the leader of {partition} reported no offset").into());
-            };
-            let current = committed.get(partition).map(|position| position.offset);
+        for (partition, &Log { start, end, .. }) in logs {
+            let current = committed.get(partition).copied().flatten();
             let within_log = |wanted: i64| {
                 let offset = wanted.min(end).max(start);
                 if offset != wanted {
@@ -187,48 +210,59 @@ impl ResetArgs {
                 let current =
                     current.ok_or_else(|| format!("group {id:?} has no offset to shift in {partition}"))?;
                 within_log(current.saturating_add(count))
-            } else if let Some(offset) = self.to_offset.or_else(|| from_file?.get(partition).copied()) {
+            } else if let Some(offset) = self.to_offset.or_else(|| given?.get(partition).copied()) {
                 within_log(offset)
-            } else if let Some(at_time) = &at_time {
-                at_time.get(partition).copied().unwrap_or(end)
             } else if self.to_current {
-                current.unwrap_or(end)
+                current.unwrap_or_else(|| {
+                    warn(&format!("group {id:?} has no offset in {partition}; using its end, {end}"));
+                    end
+                })
             } else if self.to_earliest {
                 start
-            } else {
+            } else if self.to_latest {
                 end
+            } else {
+                return Err(format!("no offset was found for {partition}").into());
             };
             plan.insert(partition.clone(), offset);
         }
         Ok(plan)
     }
 
-    /// Reports the planned offset reset as JSON and CSV, and returns its rows for the text table.
-    fn show(
-        &self,
-        group: &str,
-        is_single: bool,
-        committed: &Offsets,
-        plan: &Plan,
-        report: &mut Report,
-    ) -> Vec<Vec<String>> {
+    /// Reports the offset reset as JSON and CSV, and returns its rows for the text table.
+    fn show(&self, group: &str, is_single: bool, changes: Changes, report: &mut Report) -> Vec<Vec<String>> {
+        let executed = self.execute && changes.values().all(|change| change.new.is_ok());
         let (mut rows, mut items) = (Vec::new(), Vec::new());
-        for (partition, offset) in plan {
-            let (topic, index) = (&*partition.topic, partition.partition);
-            let previous = committed.get(partition).map(|position| position.offset);
-            if self.export {
-                report.line(&csv::line((!is_single).then_some(group), partition, *offset));
+        for (partition, Change { previous, new }) in changes {
+            let (topic, index, offset) = (&*partition.topic, partition.partition, new.as_ref().ok().copied());
+            if let Some(offset) = offset.filter(|_| self.export) {
+                report.line(&csv::line((!is_single).then_some(group), &partition, offset));
             }
             rows.push(vec![
                 group.to_owned(),
                 topic.to_owned(),
                 index.to_string(),
-                offset.to_string(),
+                optional(offset),
                 optional(previous),
             ]);
-            items.push(json!({ "topic": topic, "partition": index, "new_offset": offset, "previous_offset": previous }));
+            let item = json!({ "topic": topic, "partition": index, "new_offset": offset, "previous_offset": previous });
+            items.push(report.with_error(item, new.map(drop)));
         }
-        report.item(json!({ "group": group, "executed": self.execute, "offsets": items }));
+        report.item(json!({ "group": group, "executed": executed, "offsets": items }));
         rows
     }
+}
+
+async fn require_commit_permissions(admin: &Admin, id: &str, partitions: &[TopicPartition]) -> Outcome {
+    if admin.is_denied_on_group(id, AclOperation::Read).await? {
+        return Err(format!(
+            "the command needs READ on group {id:?}: {}",
+            ErrorCode::GROUP_AUTHORIZATION_FAILED
+        )
+        .into());
+    }
+    for topic in topics_of(partitions) {
+        require_permissions(admin, topic, &[AclOperation::Read]).await?;
+    }
+    Ok(())
 }
