@@ -4,10 +4,11 @@ mod placement;
 mod plan;
 mod progress;
 mod throttle;
+mod throttled;
 
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand, value_parser};
@@ -15,7 +16,7 @@ use serde_json::json;
 use weir_client::{Admin, ErrorCode, Reassignment, TopicPartition};
 
 use self::placement::Racks;
-use self::plan::Plan;
+use self::plan::{Dirs, Plan};
 use self::progress::{Progress, State};
 use super::admin::{AdminArgs, Outcome, Report, commas, counted, wrong_arguments};
 use super::connection::warn;
@@ -33,6 +34,7 @@ Examples:
 verify exits with 3 while a partition of the plan is being reassigned.";
 
 const IN_PROGRESS: u8 = 3;
+const THROTTLES_REMAIN: &str = "`weir reassign cancel PLAN` removes the throttles that are set";
 
 /// Arguments of `weir reassign`.
 #[derive(Debug, Args)]
@@ -125,11 +127,11 @@ fn rate(text: &str) -> Result<u64, &'static str> {
 }
 
 impl PlanFile {
-    fn read(&self) -> Result<Option<Plan>, String> {
+    fn read(&self) -> Result<Option<(Plan, Dirs)>, String> {
         self.plan.as_deref().or(self.reassignment_json_file.as_deref()).map(plan::read).transpose()
     }
 
-    fn require(&self) -> Result<Plan, String> {
+    fn require(&self) -> Result<(Plan, Dirs), String> {
         Ok(self.read()?.unwrap_or_else(|| {
             wrong_arguments("name the file of a plan, as `weir reassign generate` prints it")
         }))
@@ -141,8 +143,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, String> {
     match &arguments.action {
         Action::Generate(generate) => generate.run()?,
         Action::Execute(execute) => {
-            let plan = execute.file.require()?;
-            execute.admin.run(async |admin, report| execute.start(admin, &plan, report).await)?;
+            let (plan, dirs) = execute.file.require()?;
+            execute.admin.run(async |admin, report| execute.start(admin, &plan, &dirs, report).await)?;
         }
         Action::List(args) => args.run(async |admin, report| {
             Progress::take(admin, &mut Figures::new(admin, args.timeout()), None).await?.show(report);
@@ -174,6 +176,26 @@ async fn require_active(admin: &Admin, ids: impl IntoIterator<Item = &i32>) -> O
         }
         None => Ok(active),
     }
+}
+
+/// Fails unless each replica gets or has its directory without a move between directories. The rollback plans of Kafka's tool name
+/// the current directories.
+async fn require_dirs(admin: &Admin, dirs: &Dirs) -> Outcome {
+    for (id, wanted) in dirs {
+        let actual = admin.describe_replica_dirs(*id, &Vec::from_iter(wanted.keys().cloned())).await?;
+        for (partition, dir) in wanted {
+            let possible =
+                actual.iter().filter(|(_, replicas)| actual.len() == 1 || replicas.contains(partition));
+            if !possible.map(|(path, _)| Path::new(path)).eq([Path::new(dir)]) {
+                return Err(format!(
+                    "the plan names the log directory {dir:?} for {partition} on broker {id}, which is neither the broker's only \
+                     one nor the replica's; write \"any\", or move replicas between directories with kafka-reassign-partitions.sh"
+                )
+                .into());
+            }
+        }
+    }
+    Ok(())
 }
 
 /// The plan that the reassignments follow.
@@ -242,7 +264,7 @@ impl Generate {
 }
 
 impl Execute {
-    async fn start(&self, admin: &Admin, plan: &Plan, report: &mut Report) -> Outcome {
+    async fn start(&self, admin: &Admin, plan: &Plan, dirs: &Dirs, report: &mut Report) -> Outcome {
         let ongoing = admin.list_reassignments().await?;
         if !ongoing.is_empty() && !self.additional {
             return Err(
@@ -260,43 +282,46 @@ impl Execute {
             let is_old = |id: &i32| ongoing.get(partition).is_none_or(|it| !it.adding.contains(id));
             current.insert(partition.clone(), found.replicas.into_iter().filter(is_old).collect());
         }
+        require_dirs(admin, dirs).await?;
         report.line("To roll back, execute this plan:");
         report.line(&plan::to_json(&current, ""));
+        let mut is_throttled = false;
         if let Some(rate) = self.throttle {
-            throttle::set(admin, plan, &current, &ongoing, rate).await?;
-            report.line(&format!(
-                "The throttle is {rate} bytes per second, until `weir reassign watch PLAN` or `verify PLAN` removes it."
-            ));
+            let set = throttle::set(admin, plan, &current, &ongoing, rate).await;
+            is_throttled =
+                set.map_err(|error| format!("{error}; no move has started, and {THROTTLES_REMAIN}"))?;
+            report.line(&match is_throttled {
+                true => format!(
+                    "The throttle is {rate} bytes per second, until `weir reassign watch PLAN` or `verify PLAN` removes it."
+                ),
+                false => "No partition gains a replica, so no throttle is needed.".to_owned(),
+            });
         }
         let targets: Vec<_> =
             plan.iter().map(|(partition, ids)| (partition.clone(), Some(ids.clone()))).collect();
         let outcomes = admin.alter_reassignments(&targets).await;
-        if self.throttle.is_some() && !outcomes.as_ref().is_ok_and(|all| all.iter().all(|(_, it)| it.is_ok()))
-        {
-            warn(
-                "the throttles are set although a move has not started; `weir reassign cancel PLAN` removes them",
-            );
+        let started = outcomes.iter().flatten().filter(|(_, outcome)| outcome.is_ok()).count();
+        if is_throttled && started < plan.len() {
+            warn(&format!("a move has not started, and {THROTTLES_REMAIN}"));
         }
-        let mut started = 0;
         for (partition, outcome) in outcomes? {
-            report.item(json!({
-                "topic": &*partition.topic,
-                "partition": partition.partition,
-                "previous_replicas": current[&partition],
-                "target_replicas": plan[&partition],
-                "started": outcome.is_ok(),
-            }));
-            started += u64::from(report.note(outcome.map_err(Into::into)).is_some());
+            let mut item = partitions::to_json(&partition);
+            item["previous_replicas"] = json!(current[&partition]);
+            item["target_replicas"] = json!(plan[&partition]);
+            let success = (started < plan.len()).then(|| format!("Started the reassignment of {partition}."));
+            report.change(item, "started", outcome.map_err(Into::into), success.as_deref());
         }
-        report.line(&format!("Started the reassignment of {}.", counted(started, "partition")));
+        report.line(&format!("Started the reassignment of {}.", counted(started as u64, "partition")));
         Ok(())
     }
 }
 
 impl Finish {
-    fn verify(&self, plan: Option<Plan>, waits: bool) -> Result<ExitCode, String> {
+    fn verify(&self, file: Option<(Plan, Dirs)>, waits: bool) -> Result<ExitCode, String> {
+        let (plan, dirs) = file.unzip();
         let mut code = ExitCode::SUCCESS;
         self.admin.run(async |admin, report| {
+            require_dirs(admin, &dirs.unwrap_or_default()).await?;
             let mut figures = Figures::new(admin, self.admin.timeout());
             let mut progress = Progress::take(admin, &mut figures, plan).await?;
             if waits {
@@ -320,29 +345,36 @@ impl Finish {
         Ok(code)
     }
 
-    async fn cancel(&self, admin: &Admin, plan: Option<Plan>, report: &mut Report) -> Outcome {
+    async fn cancel(&self, admin: &Admin, file: Option<(Plan, Dirs)>, report: &mut Report) -> Outcome {
+        let (plan, dirs) = file.unzip();
         let ongoing = admin.list_reassignments().await?;
         let plan = plan.unwrap_or_else(|| targets(&ongoing));
         let (planned, mut moving): (Vec<_>, Vec<_>) =
             ongoing.into_keys().partition(|it| plan.contains_key(it));
         let wanted = Vec::from_iter(planned.into_iter().map(|it| (it, None)));
-        let mut cancelled = 0;
-        for (partition, outcome) in admin.alter_reassignments(&wanted).await? {
-            report.item(json!({ "topic": &*partition.topic, "partition": partition.partition, "cancelled": outcome.is_ok() }));
-            match outcome {
-                Ok(()) => cancelled += 1,
-                Err(error) if error.code() == Some(ErrorCode::NO_REASSIGNMENT_IN_PROGRESS) => {}
-                Err(error) => {
-                    moving.push(partition);
-                    report.note::<()>(Err(error.into()));
-                }
+        let outcomes = admin.alter_reassignments(&wanted).await?;
+        let cancelled = outcomes.values().filter(|outcome| outcome.is_ok()).count();
+        for (partition, outcome) in outcomes {
+            let mut item = partitions::to_json(&partition);
+            if outcome
+                .as_ref()
+                .is_err_and(|error| error.code() == Some(ErrorCode::NO_REASSIGNMENT_IN_PROGRESS))
+            {
+                item["cancelled"] = false.into();
+                report.item(item);
+                continue;
             }
+            let success =
+                (cancelled < wanted.len()).then(|| format!("Cancelled the reassignment of {partition}."));
+            moving.extend(outcome.is_err().then_some(partition));
+            report.change(item, "cancelled", outcome.map_err(Into::into), success.as_deref());
         }
-        report.line(&format!("Cancelled the reassignment of {}.", counted(cancelled, "partition")));
-        self.clear_throttles(admin, &plan, &moving, report).await
+        report.line(&format!("Cancelled the reassignment of {}.", counted(cancelled as u64, "partition")));
+        self.clear_throttles(admin, &plan, &moving, report).await?;
+        // Moves between directories are not cancelled, and must not keep the other moves from being cancelled.
+        require_dirs(admin, &dirs.unwrap_or_default()).await
     }
 
-    /// A broker has one rate for all reassignments, so it stays while any partition is `moving`.
     async fn clear_throttles(
         &self,
         admin: &Admin,
@@ -359,16 +391,6 @@ impl Finish {
             );
             return Ok(());
         }
-        throttle::clear_topics(admin, plan, moving).await?;
-        if moving.is_empty() {
-            throttle::clear_brokers(admin, plan).await?;
-            report.line("Removed the throttles.");
-        } else {
-            warn(
-                "other reassignments are in progress, so their topics and the brokers keep their throttles; run `weir \
-                 reassign verify PLAN` after them",
-            );
-        }
-        Ok(())
+        throttle::clear(admin, plan, moving, report).await
     }
 }

@@ -14,7 +14,10 @@ const MAX_PLAN_BYTES: u64 = 16 << 20;
 /// The broker ids of each partition's replicas, preferred leader first.
 pub(super) type Plan = BTreeMap<TopicPartition, Vec<i32>>;
 
-pub(super) fn read(path: &Path) -> Result<Plan, String> {
+/// The log directories that a plan names, by broker and partition.
+pub(super) type Dirs = BTreeMap<i32, BTreeMap<TopicPartition, String>>;
+
+pub(super) fn read(path: &Path) -> Result<(Plan, Dirs), String> {
     parse(&read_text(path, MAX_PLAN_BYTES)?).map_err(|reason| format!("cannot use {path:?}: {reason}"))
 }
 
@@ -28,7 +31,7 @@ pub(super) fn to_json(plan: &Plan, separator: &str) -> String {
 }
 
 /// Parses a plan. Input is untrusted.
-fn parse(bytes: &[u8]) -> Result<Plan, String> {
+fn parse(bytes: &[u8]) -> Result<(Plan, Dirs), String> {
     let document: Value =
         serde_json::from_slice(bytes).map_err(|error| format!("it is not JSON: {error}"))?;
     if document.get("version").is_some_and(|version| *version != 1) {
@@ -36,7 +39,7 @@ fn parse(bytes: &[u8]) -> Result<Plan, String> {
     }
     let entries = document["partitions"].as_array().filter(|entries| !entries.is_empty());
     let entries = entries.ok_or("it lists no \"partitions\"; `weir reassign generate` writes a plan")?;
-    let mut plan = Plan::new();
+    let (mut plan, mut dirs) = (Plan::new(), Dirs::new());
     for (position, entry) in (1..).zip(entries) {
         let (partition, replicas) = parse_entry(entry).ok_or_else(|| {
             format!(
@@ -46,18 +49,21 @@ fn parse(bytes: &[u8]) -> Result<Plan, String> {
         if BTreeSet::from_iter(&replicas).len() < replicas.len() {
             return Err(format!("{partition} has a broker twice"));
         }
-        let is_anywhere = |dirs: &Vec<Value>| dirs.iter().all(|dir| dir == "any");
-        if entry.get("log_dirs").is_some_and(|dirs| !dirs.as_array().is_some_and(is_anywhere)) {
-            return Err(format!(
-                "{partition} names log directories; remove \"log_dirs\", or move replicas between directories with \
-                 kafka-reassign-partitions.sh"
-            ));
+        if let Some(named) = entry.get("log_dirs") {
+            let named =
+                named.as_array().and_then(|dirs| dirs.iter().map(Value::as_str).collect::<Option<Vec<_>>>());
+            let named = (named.filter(|named| named.len() == replicas.len())).ok_or_else(|| {
+                format!("\"log_dirs\" of {partition} must have a path or \"any\" for each replica")
+            })?;
+            for (id, dir) in replicas.iter().zip(named).filter(|(_, dir)| *dir != "any") {
+                dirs.entry(*id).or_default().insert(partition.clone(), dir.to_owned());
+            }
         }
         if plan.insert(partition.clone(), replicas).is_some() {
             return Err(format!("{partition} is listed twice"));
         }
     }
-    Ok(plan)
+    Ok((plan, dirs))
 }
 
 fn parse_entry(entry: &Value) -> Option<(TopicPartition, Vec<i32>)> {
@@ -71,18 +77,20 @@ fn parse_entry(entry: &Value) -> Option<(TopicPartition, Vec<i32>)> {
 mod tests {
     use super::*;
 
-    const OF_KAFKA: &str = r#"{"version":1,"partitions":[{"topic":"a","partition":1,"replicas":[2,1],"log_dirs":["any","any"]}]}"#;
+    const OF_KAFKA: &str = r#"{"version":1,"partitions":[{"topic":"a","partition":1,"replicas":[2,1],"log_dirs":["/data","any"]}]}"#;
 
     /// The fuzz entry: a plan that parses is written in a form that parses to the same plan.
     fn fuzz_plan(data: &[u8]) {
-        if let Ok(plan) = parse(data) {
-            assert_eq!(parse(to_json(&plan, "\n").as_bytes()), Ok(plan));
+        if let Ok((plan, _)) = parse(data) {
+            assert_eq!(parse(to_json(&plan, "\n").as_bytes()), Ok((plan, Dirs::new())));
         }
     }
 
     #[test]
     fn a_plan_of_kafkas_tool_and_its_mutations_are_read() {
-        assert_eq!(parse(OF_KAFKA.as_bytes()), Ok([(TopicPartition::new("a", 1), vec![2, 1])].into()));
+        let partition = TopicPartition::new("a", 1);
+        let dirs = [(2, [(partition.clone(), "/data".to_owned())].into())].into();
+        assert_eq!(parse(OF_KAFKA.as_bytes()), Ok(([(partition, vec![2, 1])].into(), dirs)));
         weir_testkit::fuzz(&[OF_KAFKA.into()], 3000, fuzz_plan);
     }
 
@@ -96,7 +104,8 @@ mod tests {
             ("[2,1]", "[-1]", "entry 1"),
             ("[2,1]", "[4294967297]", "entry 1"),
             ("[2,1]", "[2,2]", "a broker twice"),
-            ("\"any\"]", "\"/data\"]", "log directories"),
+            (",\"any\"]", "]", "for each replica"),
+            ("\"any\"]", "7]", "for each replica"),
             ("}]}", r#"},{"topic":"a","partition":1,"replicas":[3]}]}"#, "listed twice"),
         ] {
             let error = parse(OF_KAFKA.replace(right, wrong).as_bytes()).unwrap_err();
