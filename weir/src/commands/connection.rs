@@ -67,6 +67,11 @@ impl ConnectionArgs {
         self.bootstrap_server.is_some()
     }
 
+    /// Whether the user has typed a property with `-X`.
+    pub(crate) fn has_property(&self, name: &str) -> bool {
+        self.command_property.iter().any(|(typed, _)| typed == name)
+    }
+
     /// The client properties. From the highest precedence, they come from `--bootstrap-server`, `-X`, `--command-config`,
     /// the variable for the address, the variable for the file, and the default address.
     fn properties(&self) -> Result<Vec<(String, String)>, String> {

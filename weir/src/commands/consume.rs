@@ -6,9 +6,11 @@ use std::time::Duration;
 use clap::Args;
 use weir_client::{ClientConfig, ConsumerConfig, OffsetReset};
 
-use super::connection::{ConnectionArgs, block_on, name_value};
+use super::connection::{ConnectionArgs, block_on, name_value, warn};
 use crate::console::consume::Options;
 use crate::console::{self, Delimiter, Format, GroupOptions, Start, Topics, flag};
+
+const INSTANCE_ID: &str = "group.instance.id";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -105,7 +107,13 @@ impl Arguments {
     fn options(&self) -> Result<Options, String> {
         let (mut config, mut admin_config) = (ConsumerConfig::default(), ClientConfig::default());
         let mut given = std::collections::BTreeMap::new();
+        let mut ignores_instance_id = false;
         let mut set = |name: &str, value: &str| {
+            // A file is often an application's, and joining with its id would fence that application's member.
+            if name == INSTANCE_ID && !self.connection.has_property(name) {
+                ignores_instance_id = true;
+                return Ok(());
+            }
             config.set(name, value)?;
             // The admin client gets only the properties that all clients share, because it rejects consumer properties.
             let _ = admin_config.set(name, value);
@@ -130,6 +138,11 @@ impl Arguments {
             given.get("enable.auto.commit").map_or(Ok(true), |value| flag("enable.auto.commit", value))?;
         let group = (given.get("group.id").is_some_and(|id| !id.is_empty()))
             .then(|| GroupOptions { commits, commit_interval: interval("auto.commit.interval.ms") });
+        if ignores_instance_id && group.is_some() {
+            warn(&format!(
+                "ignoring the file's {INSTANCE_ID}, which would fence the member that has it; -X sets one"
+            ));
+        }
 
         let has_reset = given.contains_key("auto.offset.reset");
         let start = match self.offset.or(self.from_beginning.then_some(Start::Beginning)) {
