@@ -133,8 +133,8 @@ fn parse_arguments() -> Arguments {
             .map_or(Err(error), Arguments::try_parse_from)
     });
     parsed.unwrap_or_else(|error| {
-        let command = std::env::args_os().nth(1).unwrap_or_default();
-        usage::with_tips(error, &command.to_string_lossy()).exit()
+        let typed = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
+        usage::with_tips(error, Arguments::command(), &Vec::from_iter(typed)).exit()
     })
 }
 

@@ -1,14 +1,28 @@
 //! Tips for invalid arguments, which suggest what the user probably meant.
 
-use clap::Error;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{Command, Error};
 use weir_metadata::properties::{Scope, lookup};
+
+use crate::action_forms::action_flags;
+
+/// Flags that skip a confirmation or a dry run. A typing mistake must not lead to them.
+const NEVER_SUGGESTED: [&str; 2] = ["--force", "--execute"];
 
 /// Commands that exist only with the `broker` feature.
 const BROKER_COMMANDS: [&str; 3] = ["server", "demo", "log"];
 
-/// Improves the tips of `error`. `command` is the first argument.
-pub(crate) fn with_tips(mut error: Error, command: &str) -> Error {
+/// Improves the tips of `error`. `typed` has the arguments after the program's name.
+pub(crate) fn with_tips(mut error: Error, mut program: Command, typed: &[String]) -> Error {
+    program.build();
+    let command = typed.first().map_or("", String::as_str);
+    // The innermost subcommand that the arguments name, as a word or as a flag.
+    let declared = typed
+        .iter()
+        .fold(&program, |outer, word| outer.find_subcommand(word.trim_start_matches('-')).unwrap_or(outer));
+    if error.kind() == ErrorKind::UnknownArgument {
+        remove_dangerous_tips(&mut error, declared);
+    }
     let tip = match (error.kind(), error.get(ContextKind::InvalidArg)) {
         (ErrorKind::InvalidSubcommand, _)
             if BROKER_COMMANDS.contains(&command) && !cfg!(feature = "broker") =>
@@ -19,7 +33,9 @@ pub(crate) fn with_tips(mut error: Error, command: &str) -> Error {
             let has_similar = error.get(ContextKind::SuggestedArg).is_some();
             let tip = match command {
                 "server" | "plan" => property_tip(argument, has_similar),
-                _ => other_tools_tip(command, argument).map(str::to_owned),
+                _ => (other_tools_tip(command, argument).map(str::to_owned))
+                    .or_else(|| word_tip(declared, argument, typed))
+                    .or_else(|| prefix_tip(declared, argument)),
             };
             // clap suggests passing an unknown option as a file name, which nobody means.
             if error.get(ContextKind::Suggested).is_some_and(|it| it.to_string().contains("as a value")) {
@@ -44,6 +60,48 @@ pub(crate) fn with_tips(mut error: Error, command: &str) -> Error {
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
     }
     error
+}
+
+/// clap suggests a similar flag in a tip, and also adds it to the usage line.
+fn remove_dangerous_tips(error: &mut Error, declared: &Command) {
+    let is_dangerous =
+        |value: &ContextValue| NEVER_SUGGESTED.iter().any(|flag| value.to_string().contains(flag));
+    for kind in [ContextKind::SuggestedArg, ContextKind::Suggested] {
+        if error.get(kind).is_some_and(is_dangerous) {
+            error.remove(kind);
+        }
+    }
+    if error.get(ContextKind::Usage).is_some_and(is_dangerous) {
+        error.insert(ContextKind::Usage, ContextValue::StyledStr(declared.clone().render_usage()));
+    }
+}
+
+/// A tip for the beginning of several flags, such as `--before`.
+fn prefix_tip(declared: &Command, argument: &str) -> Option<String> {
+    let visible = declared.get_arguments().filter(|flag| !flag.is_hide_set());
+    let mut flags = Vec::from_iter(visible.filter_map(|flag| Some(format!("--{}", flag.get_long()?))));
+    flags.retain(|flag| flag.starts_with(argument) && !NEVER_SUGGESTED.contains(&&**flag));
+    (argument.len() > 2 && flags.len() > 1).then(|| format!("write {}", flags.join(" or ")))
+}
+
+/// A tip for a word that a command with action flags does not take.
+fn word_tip(declared: &Command, argument: &str, typed: &[String]) -> Option<String> {
+    let actions = Vec::from_iter(action_flags(declared));
+    if argument.starts_with('-') || actions.is_empty() {
+        return None;
+    }
+    if typed.iter().any(|word| actions.contains(&word.trim_start_matches('-'))) {
+        let tip =
+            "give each resource, principal and operation its own flag, as in: weir acl list --topic orders";
+        return (declared.get_name() == "acl").then(|| tip.to_owned());
+    }
+    // clap finds the similar action if the word is given as a flag.
+    let as_flag = declared.clone().try_get_matches_from([declared.get_name(), &format!("--{argument}")]);
+    let similar = as_flag.err().and_then(|error| Some(error.get(ContextKind::SuggestedArg)?.to_string()));
+    Some(match actions.iter().find(|action| similar.as_deref() == Some(&format!("--{action}"))) {
+        Some(action) => format!("a similar action exists: '{action}'"),
+        None => format!("begin with one of the actions: {}", actions.join(", ")),
+    })
 }
 
 /// What replaces an argument of kcat, of rpk or of Kafka's tools.
@@ -88,8 +146,9 @@ fn other_tools_tip(command: &str, argument: &str) -> Option<&'static str> {
         }
         ("group", "lag") => "run `weir group describe GROUP`, which shows the lag",
         ("group", "offset-delete") => "run `weir group delete-offsets GROUP --topic TOPIC`",
-        ("acl", _) if !argument.starts_with('-') => {
-            "give each resource, principal and operation its own flag, as in: weir acl list --topic orders"
+        ("quota", "--entity-type" | "--entity-name" | "--entity-default") => {
+            "name the entity with --user NAME, --client ID or --ip ADDRESS, or the default one with --user-defaults, \
+             --client-defaults or --ip-defaults"
         }
         ("records", "--offset-json-file" | "--offset" | "-o") => {
             "name the topic, and give the offset with --before-offset"
