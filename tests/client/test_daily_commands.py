@@ -71,8 +71,8 @@ def test_deleting_records(t):
         batch = frames.batch([bytes(300_000)], int(datetime.now(UTC).timestamp() - days * 86_400) * 1000)
         equal(wire.Wire(t.bootstrap).produce(unordered, 0, batch)[0], 0, "Produce")
     records("delete", unordered, "--before-offset", 1, "--force")
-    refusal = records.run("delete", unordered, "--older-than", "2d", "--force").stderr
-    equal(logs(t, unordered), [(1 if "may include newer" in refusal else 3, 4)], "the log with a fresh record after old ones")
+    records("delete", unordered, "--older-than", "2d", "--force")
+    equal(logs(t, unordered), [(3, 4)], "the log with a fresh record after old ones")
     t.prove("records are deleted up to an offset or a time, and only after a confirmation or with --force")
 
 
@@ -213,6 +213,81 @@ def move_replicas(test, cluster):
     test.prove("weir sets the throttles of Kafka's tool, and each tool follows the other's plans and reassignments")
 
 
+def move_beside_other_partitions(test, cluster):
+    """The plan also lists partitions that stay where they are, and some of those have permanent throttles."""
+    reassign, describe, plan = Command(cluster, "reassign"), Command(cluster, "topic"), test.scratch / "plan.json"
+    leaders, followers, rate = "leader.replication.throttled.replicas", "follower.replication.throttled.replicas", "leader.replication.throttled.rate"
+    topic, idle = cluster.create_topic([[1, 3], [1, 3], [3, 1]]), cluster.create_topic([[3]])
+    limited = cluster.create_topic([[3, 1]], {leaders: "*", followers: "0:1"})
+    cluster.reassign(topic, 0, [1])
+    for _ in range(12):
+        equal(cluster[1].wire().produce(topic, 0, wire.batch([bytes(300_000)]))[0], 0, "Produce")
+
+    def tool(*arguments):
+        return test.tool(cluster.version, REASSIGN, "--bootstrap-server", cluster[1].bootstrap, "--reassignment-json-file", plan, *arguments)
+
+    def write(*entries):
+        partitions = [{"topic": name, "partition": index, "replicas": ids} for name, index, ids in entries]
+        plan.write_text(json.dumps({"version": 1, "partitions": partitions}))
+
+    def wait_throttles(expected):
+        def found():
+            return {key: value for name in (topic, idle, limited) for key, value in throttles(cluster, name).items()}
+        wait_until(lambda: found() == expected, lambda: f"{expected}, not {found()}")
+
+    permanent, move = {(limited, leaders): "*", (limited, followers): "0:1"}, (topic, 0, [2])
+    rates = {(str(node), name): "1024" for node in (1, 2) for name in (rate, rate.replace("leader", "follower"))}
+    write(move, (topic, 1, [1, 3]), (idle, 0, [3]))
+    tool("--execute", "--throttle", 1024)
+    wait_until(lambda: (idle, leaders) in throttles(cluster, idle), "the throttles of Kafka's tool")
+    reassign("cancel", plan)
+    wait_throttles(permanent)
+    cluster.wait_partition(topic, 0, lambda it: it["replicas"] == [1], "the old replicas")
+
+    cluster.alter(topic, {leaders: "2:3", followers: "2:3"})
+    cluster.alter(3, {rate: 10**9}, kind=4)
+    permanent |= {(topic, leaders): "2:3", (topic, followers): "2:3", ("3", rate): str(10**9)}
+    wait_throttles(permanent)
+    write(move, (topic, 1, [3, 1]), (topic, 2, [3, 1]), (idle, 0, [3]), (limited, 0, [3, 1]))
+    reassign("execute", plan, "--throttle", 1024)
+    wait_throttles(permanent | rates | {(topic, leaders): "0:1,2:3", (topic, followers): "0:2,2:3"})
+    cluster.wait_partition(topic, 0, lambda it: len(it["replicas"]) == 2, "the move")
+    for arguments in (["--topic", topic], ["--under-replicated-partitions"]):
+        theirs = test.tool(cluster.version, "TopicCommand", "--bootstrap-server", cluster[1].bootstrap, "--describe", *arguments)
+        ours, theirs = (re.findall(r"\t((?:ReplicationFactor|Partition|Replicas|Isr): [\d,]+)", text)
+                        for text in (describe("describe", *arguments), theirs))
+        equal((ours, len(ours)), (theirs, 10 if "--topic" in arguments else 0), arguments)
+    equal(Command(cluster, "cluster").json("describe")[0]["under_replicated"], [], "the under-replicated partitions")
+    reassign("execute", plan, "--throttle", "1GiB", "--additional")
+    reassign("watch", plan)
+    check("brokers 3 keep rates" in reassign.stderr, reassign.stderr)
+    wait_throttles(permanent)
+
+    write((topic, 0, [1]))
+    rollback = next(line for line in tool("--execute").splitlines() if line.startswith("{"))
+    reassign("watch", plan)
+    plan.write_text(rollback)
+    reassign("execute", plan)
+    equal(reassign.json("watch", plan)[0]["replicas"], [2], "the replicas after the rollback plan of Kafka's tool")
+    check("is completed" in tool("--verify", "--preserve-throttles"), "Kafka's tool sees another state")
+    test.prove("only moves are throttled, other throttles stay, a move is not under-replication, and Kafka's rollback plan works")
+
+
+def test_a_plan_may_name_only_the_directory_that_a_replica_gets_anyway(test):
+    dirs = [test.scratch / name for name in "ab"]
+    server = Weir(test, overrides={"log.dirs": ",".join(map(str, dirs))})
+    test.weir, test.bootstrap = brokers.BINARY, server.bootstrap
+    topic, reassign, plan = test.topic(), Command(test, "reassign"), test.scratch / "plan.json"
+    for directory in [*dirs, test.scratch / "absent"]:
+        plan.write_text(json.dumps({"partitions": [{"topic": topic, "partition": 0, "replicas": [1], "log_dirs": [str(directory)]}]}))
+        for action in ("execute", "verify"):
+            if (directory / f"{topic}-0").exists():
+                reassign(action, plan)
+                test.prove(f"{action} accepts the replica's directory")
+            else:
+                reassign.fails("neither the broker's only one nor the replica's", action, plan)
+
+
 def abort_hanging(test, cluster):
     """Kafka, with its verification turned off, accepts the records of a transaction that no coordinator has."""
     transaction, topic, client = Command(cluster, "transaction"), cluster.create_topic([[1, 2], [1, 2]]), cluster[1].wire()
@@ -262,5 +337,5 @@ def test_in_a_mixed_cluster(test, version):
     properties = {"replica.fetch.max.bytes": 100_000, "replica.fetch.response.max.bytes": 100_000}
     with Cluster(test, [JVM, WEIR, WEIR], version, properties=properties, overrides={1: {"transaction.partition.verification.enable": "false"}}) as cluster:
         cluster.weir = str(brokers.BINARY)
-        for scenario in (move_replicas, abort_hanging, elect_leaders):
+        for scenario in (move_replicas, move_beside_other_partitions, abort_hanging, elect_leaders):
             scenario(test, cluster)

@@ -1,16 +1,18 @@
-"""A proxy in front of one broker, which puts an error code into one response of each client."""
+"""A proxy in front of one broker, which puts an error code into one response of each client, or edits messages."""
 
 import collections
 import contextlib
 import socket
 import struct
 import threading
+from collections.abc import Callable
 
 from weirtest import frames, messages
 from weirtest.brokers import free_port
 
 # The responses that name the broker, which must name the proxy instead.
 ADDRESSED = {3: "Metadata", 10: "FindCoordinator"}
+EDITED = "edited"
 
 
 class ErrorInjector:
@@ -41,9 +43,12 @@ class ErrorInjector:
     def _serve(self, client):
         with contextlib.suppress(OSError), client, socket.create_connection(self.target) as server:
             while True:
-                request = _receive(client)
+                request = self._edit_request(_receive(client))
                 _send(server, request)
                 _send(client, self._edit(request, _receive(server)))
+
+    def _edit_request(self, request):
+        return request
 
     def _take_turn(self, client_id):
         """Whether this response gets the client's error."""
@@ -74,6 +79,36 @@ class ErrorInjector:
                 entry |= {name: type(entry[name])() for name in ("records", "responses", "partitions", "topics") if entry.get(name)}
                 entry["error_code"] = int(code)
         return header + frames.encode(body, kind, flexible)
+
+
+class Editor(ErrorInjector):
+    """A proxy that the broker advertises. `edits` maps the name of a message, such as `ListOffsetsResponse`, to a function that changes its
+    body for the client id `edited`. `used` has the names of the messages that were changed."""
+
+    def __init__(self, target_port: int) -> None:
+        super().__init__(target_port)
+        self.edits: dict[str, Callable[[messages.Message], object]] = {}
+        self.used: set[str] = set()
+
+    def _edit_request(self, request: bytes) -> bytes:
+        return self._apply(request, request, "Request", 10 + len(EDITED))
+
+    def _edit(self, request: bytes, response: bytes) -> bytes:
+        return self._apply(request, response, "Response", 4)
+
+    def _apply(self, request: bytes, frame: bytes, side: str, header_bytes: int) -> bytes:
+        key, version, _, length = struct.unpack_from(">hhih", request)
+        for name, edit in self.edits.items():
+            if request[10:10 + length] == EDITED.encode() and name.endswith(side) and messages.definition(name)["apiKey"] == key:
+                _, _, flexible, *kinds = frames.APIS[messages.kafka(name.removesuffix(side), version)]
+                reader, kind = frames.Reader(frame), kinds[side == "Response"]
+                header, body = reader.take(header_bytes + flexible), reader.value(kind, flexible)
+                before = frames.encode(body, kind, flexible)
+                edit(body)
+                if (after := frames.encode(body, kind, flexible)) != before:
+                    self.used.add(name)
+                    return header + after
+        return frame
 
 
 def _entries(body, level):
