@@ -1,15 +1,20 @@
 import java.io.BufferedReader;
+import java.io.File;
 import java.io.InputStreamReader;
 import java.lang.management.BufferPoolMXBean;
 import java.lang.management.ManagementFactory;
+import java.net.URL;
+import java.net.URLClassLoader;
 import java.nio.ByteBuffer;
 import java.nio.channels.FileChannel;
 import java.nio.channels.Pipe;
 import java.nio.file.OpenOption;
 import java.nio.file.Paths;
 import java.nio.file.StandardOpenOption;
+import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
@@ -18,6 +23,8 @@ import javax.management.ObjectName;
 
 /** An application to attach to. It responds to each line of its input with one line. */
 public final class Host {
+    private static final List<ClassLoader> LOADERS = new ArrayList<>();
+
     public static void main(String[] arguments) throws Exception {
         FileChannel file = FileChannel.open(Paths.get("data"), StandardOpenOption.CREATE, StandardOpenOption.READ, StandardOpenOption.WRITE);
         Pipe pipe = Pipe.open();
@@ -66,6 +73,8 @@ public final class Host {
                     response = ManagementFactory.getPlatformMXBeans(BufferPoolMXBean.class).stream().mapToLong(it -> it.getMemoryUsed()).sum();
                 } else if (words[0].equals("open")) {
                     Class.forName(words[1]).getDeclaredField("bufferCache").setAccessible(true);
+                } else if (words[0].equals("load")) {
+                    response = load(words[1].split(",")[0], words[1].split(",")[1]).getName();
                 } else if (words[0].equals("fork")) {
                     response = new kafka.network.Processor().handle();
                 } else {
@@ -77,5 +86,26 @@ public final class Host {
             System.out.println(response);
         }
         System.exit(0);
+    }
+
+    private static Class<?> load(String libs, String name) throws Exception {
+        List<URL> jars = new ArrayList<>();
+        for (File jar : new File(libs).listFiles()) {
+            jars.add(jar.toURI().toURL());
+        }
+        // This class path has a stand-in for Kafka's Processor, so the jars come first.
+        ClassLoader loader = new URLClassLoader(jars.toArray(new URL[0])) {
+            @Override
+            protected Class<?> loadClass(String wanted, boolean resolves) throws ClassNotFoundException {
+                return wanted.equals(name) && findLoadedClass(name) == null ? findClass(name) : super.loadClass(wanted, resolves);
+            }
+
+            @Override
+            public URL getResource(String path) {
+                return findResource(path) != null ? findResource(path) : super.getResource(path);
+            }
+        };
+        LOADERS.add(loader);
+        return Class.forName(name, false, loader);
     }
 }
