@@ -23,6 +23,7 @@ class Repository:
             for file in ROOT.glob(pattern):
                 self.write(file.relative_to(ROOT), STUB)
         self.write("bin/cargo", STUB)
+        self.write("bin/mvn", STUB)
         self.write(".ci/lint", STUB)
         shutil.copy(ROOT / ".ci/run", self.root / ".ci")
         self.write("tests/with_kafka.py", "import os, sys; os.execvp(sys.argv[1], sys.argv[1:])")
@@ -68,7 +69,8 @@ def test_the_daily_tier_runs_what_the_quick_run_leaves_out(repository):
     assert set(re.findall(r"\w+", BEYOND_QUICK)) == {"or", *plugin.NOT_QUICK} - {"full"}
 
 
-@pytest.mark.parametrize("failing", ["*cargo fmt*", "*.ci/lint*", "*cargo build*", "*xtask test", "*test_crash*", "*test_rolling_swap*"])
+@pytest.mark.parametrize("failing", ["*cargo fmt*", "*.ci/lint*", "*cargo build*", "*xtask test", "*test_crash*", "*test_rolling_swap*",
+                                     "*-f agent test*", "*test_the_agent_serves*"])
 def test_every_change_is_checked_by_the_readmes_command_and_a_sample(repository, failing):
     calls = repository.run(".ci/run")
     assert QUICK in calls and set(re.findall(r"tests/\w+/test_\w+\.py", calls)) < changed.FILES, calls
