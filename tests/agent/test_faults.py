@@ -53,8 +53,8 @@ class Faults:
                 return lines()[known:]
             wait_until(has_failed, f"the load reaches {hook}")
             load()
-            equal(lines()[known:], [f"weir-agent: {PARTS[FEATURES[hook]]}: failed, and changes nothing: "
-                                    f"java.lang.IllegalStateException: injected at {hook} {moment}"], "the agent's lines")
+            fault = f"java.lang.IllegalStateException: injected at {hook} {moment}"
+            equal(lines()[known:], [f"weir-agent: {PARTS[FEATURES[hook]]}: failed, and changes nothing: {fault}"], "the agent's lines")
         equal(len(re.findall(f"injected at {hook} ", log.read_text())), len(moments), "the lines that mention the fault")
 
     def prove(self, hooks):
