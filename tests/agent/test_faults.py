@@ -3,7 +3,6 @@
 import contextlib
 import random
 import re
-import struct
 import subprocess
 import zipfile
 
@@ -22,7 +21,6 @@ pytestmark = pytest.mark.jvm
 PARTS = {"WINDOW": "window", "TRAFFIC": "requests, heap", "SIZES": "sizes", "CONSUMERS": "consumers", "PRODUCERS": "producers", "GUARD": "guard"}
 SOURCE = (brokers.ROOT / "agent/src/main/java/weir/agent/hook/Hook.java").read_text()
 FEATURES = dict(re.findall(r"^    (\w+)\(Feature\.(\w+)\)", SOURCE, re.MULTILINE))
-FETCH = 1
 
 
 def hooks_of(*features):
@@ -106,7 +104,6 @@ def test_a_followers_traffic(test):
 def test_a_brokers_decoders(test):
     faults, hooks = Faults(test), hooks_of("SIZES")
     headers, keyless = oversized.large_header(b"key", 100), oversized.empty_records(1)
-    old_fetch = oversized.header(FETCH, 2) + struct.pack(">iiiih", -1, 0, 1, 1, 5) + b"plain" + struct.pack(">iiqi", 1, 0, 0, MIB)
     with started(test, KAFKA_3, agent.flag("heap=64MiB"), faults.flag) as kafka:
         kafka.create("cleaned", COMPACT)
         equal(kafka.produce("plain", SMALL), 0, "the error of Produce")
@@ -115,7 +112,7 @@ def test_a_brokers_decoders(test):
             errors = [kafka.produce(*it) for it in (("recompressed", headers), ("cleaned", oversized.zeros(100)), ("cleaned", keyless))]
             equal(errors, [0, 0, INVALID_RECORD], "the errors of Produce")
             equal(kafka.client.offset_for("recompressed", 0, 1), (0, 0), "a search")
-            check(kafka.send(oversized.tags_in_body(1)) and bytes(100) in kafka.send(old_fetch), "a response is missing")
+            check(kafka.send(oversized.tags_in_body(1)), "a response is missing")
         for hook in hooks:
             faults.inject(hook, kafka.broker.log, load)
         kafka.compact("cleaned")

@@ -86,9 +86,9 @@ class Kafka:
 
 
 @contextlib.contextmanager
-def started(test, version, *java_options):
+def started(test, version, *java_options, **more):
     properties = {"message.max.bytes": 100 * MIB, "log.cleaner.backoff.ms": 200, "log.cleaner.dedupe.buffer.size": 4 * MIB,
-                  "broker.session.timeout.ms": 120_000}
+                  "broker.session.timeout.ms": 120_000, **more}
     with brokers.shared(f"kafka-{version}", properties, test.scratch / "broker", heap=str(HEAP_BYTES),
                         java_options=["-XX:TieredStopAtLevel=1", "-XX:+ExitOnOutOfMemoryError", *java_options]) as broker:
         yield Kafka(broker)
@@ -228,3 +228,14 @@ def test_the_checks_follow_attach_and_removal(test, collector):
             check("sizes: off" in kafka.agent(*removal) and kafka.send(beyond), f"the checks remain after {removal}")
             equal(kafka.produce("recompressed", large), 0, "the error without the checks")
         test.prove("an attach with the option heap starts the checks, and heap=off and detach end them")
+
+
+@pytest.mark.seconds(20)
+def test_a_refused_request_returns_its_bytes_to_kafkas_pool(test):
+    limits = {"queued.max.request.bytes": 4 * MIB, "socket.request.max.bytes": 3 * MIB}
+    with started(test, KAFKA_3, agent.flag("heap=64MiB"), **limits) as kafka:
+        for _ in range(4):
+            with kafka.refusing("METADATA"):
+                equal(kafka.send(oversized.topic_names(1_000_001)), None, "the response")
+        equal(kafka.produce("plain", oversized.zeros(1)), 0, "the error of Produce")
+        test.prove("refused requests of twice queued.max.request.bytes leave the broker working")

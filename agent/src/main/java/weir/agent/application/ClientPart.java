@@ -36,8 +36,8 @@ public abstract class ClientPart extends Part {
     }
 
     @Override
-    protected final void check() {
-        boundary.check();
+    protected final void check() throws Exception {
+        patcher.check();
         for (Site site : skipped()) {
             if (reported.add(site)) {
                 print(FAILED + site.failure() + " (supported: kafka-clients 2.8 to 4.4); this affects only the client with " + site);

@@ -45,7 +45,7 @@ public final class HeapPart extends Part {
     }
 
     @Override
-    protected void check() {
+    protected void check() throws Exception {
         traffic.check();
     }
 

@@ -47,7 +47,7 @@ public final class RequestsPart extends Part {
     }
 
     @Override
-    protected void check() {
+    protected void check() throws Exception {
         traffic.check();
     }
 

@@ -41,8 +41,8 @@ public final class SharedTraffic {
         }
     }
 
-    void check() {
-        Boundary.of(Feature.TRAFFIC).check();
+    void check() throws UnmodifiableClassException {
+        patcher.check();
     }
 
     /** Each user calls this once a second. */

@@ -38,7 +38,7 @@ public abstract class Part {
     protected abstract String state();
 
     /** Throws if the running part has had a fault. It runs on the agent's thread, whenever that wakes. */
-    protected void check() {}
+    protected void check() throws Exception {}
 
     /** Runs once a second on the agent's thread, while the part is on. If it throws, the part is stopped. */
     protected void tick() throws Exception {}

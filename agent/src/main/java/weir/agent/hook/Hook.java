@@ -39,13 +39,11 @@ public enum Hook {
 
     /** A network thread's Processor begins to parse the argument, which is a NetworkReceive. */
     PARSE(Feature.SIZES),
-    /** A network thread begins to convert records for an old consumer. */
-    CONVERT(Feature.SIZES),
     VALIDATE(Feature.SIZES),
     SEARCH(Feature.SIZES),
     /** The cleaner begins to decode the batches of a segment or of its read buffer. */
     COMPACT(Feature.SIZES),
-    /** It ends each of the five works above. */
+    /** It ends each of the four works above. */
     WORK_END(Feature.SIZES),
     /** A cleaner thread turns to the argument, which is a LogToClean. */
     CLEANING(Feature.SIZES),
@@ -57,7 +55,7 @@ public enum Hook {
     TAGGED_FIELD(Feature.SIZES),
     /** A decoded element or record is added to a collection. */
     ELEMENT(Feature.SIZES),
-    /** The decoding of a batch begins, so the records of the previous batch are garbage. */
+    /** The records of the previous batch are garbage, because Kafka turns to the next one or begins to wait. */
     BATCH(Feature.SIZES),
     /** A record of this number of bytes is about to be allocated. */
     RECORD(Feature.SIZES),

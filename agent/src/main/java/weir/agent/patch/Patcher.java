@@ -15,6 +15,7 @@ import java.util.function.Predicate;
 import org.objectweb.asm.ClassReader;
 import org.objectweb.asm.ClassWriter;
 import weir.agent.core.AgentThread;
+import weir.agent.core.Clock;
 import weir.agent.core.Text;
 import weir.agent.hook.Boundary;
 import weir.agent.hook.Feature;
@@ -26,6 +27,7 @@ import weir.agent.hook.Feature;
  * the other copies are not affected. A class that differs from its checked file, because another agent has changed it, is a fault.
  */
 public final class Patcher implements ClassFileTransformer {
+    private static final long SECOND_PASS_MS = 500;
     private final Instrumentation jvm;
     private final Feature feature;
     private final List<Place> table;
@@ -34,6 +36,7 @@ public final class Patcher implements ClassFileTransformer {
     private final Set<String> patched = ConcurrentHashMap.newKeySet();
     private volatile Predicate<ClassLoader> loaders = loader -> true;
     private boolean isInstalled;
+    private long secondPassAtMs = Long.MAX_VALUE;
 
     public Patcher(Instrumentation jvm, Feature feature) {
         this.jvm = jvm;
@@ -51,6 +54,18 @@ public final class Patcher implements ClassFileTransformer {
             loadedClassesToPatch();
             jvm.addTransformer(this, true);
             retransform(loadedClassesToPatch());
+            secondPassAtMs = Clock.nowMs() + SECOND_PASS_MS;
+        }
+        check();
+    }
+
+    /** Throws after a fault of the feature. One call also patches the classes that the JVM was in the middle of loading at the start. */
+    public void check() throws UnmodifiableClassException {
+        if (isInstalled && Clock.nowMs() >= secondPassAtMs) {
+            List<Class<?>> missed = loadedClassesToPatch();
+            missed.removeIf(type -> patched.contains(nameOf(type)));
+            retransform(missed);
+            secondPassAtMs = Long.MAX_VALUE;
         }
         Boundary.of(feature).check();
     }

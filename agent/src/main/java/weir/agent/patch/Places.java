@@ -83,8 +83,7 @@ public final class Places {
         String[] reader = remote("RemoteLogReader");
         String[] manager = remote("RemoteLogManager");
         String read = "read\\(L[^;]*;\\)L.*/FetchDataInfo;";
-        // Releases before 3.6 have no remote reads.
-        Predicate<ClassFiles> tiers = files -> files.find(Arrays.asList(reader)) != null || files.has(LOG + "RemoteStorageFetchInfo");
+        Predicate<ClassFiles> tiers = Places::tiers;
         return Arrays.asList(
             in("kafka/server/KafkaApis").patch("handle\\(L[^;]*Request;.*", around(Hook.HANDLE, Hook.HANDLE_END).with(THIS, local(1))),
             in("kafka/server/ReplicaManager").patch("appendRecords\\(.*", atReturn(Hook.APPENDED).withThis()),
@@ -141,12 +140,11 @@ public final class Places {
             in(validator).patch(ANY, before(ALLOCATE, Hook.BUFFER).seesNumber()).matches(2),
             in(validator + "$ApiRecordError").patch("<init>\\(L[^;]*;L[^;]*;\\)V", atStart(Hook.RECORD_ERROR)),
             in(record("FileRecords")).patch("searchForTimestamp\\(.*", around(Hook.SEARCH, Hook.WORK_END).withThis()),
-            in(remote("RemoteLogManager")).onlyIf(files -> files.has(LOG + "RemoteStorageFetchInfo"))
-                .patch("lookupTimestamp\\(.*", around(Hook.SEARCH, Hook.WORK_END).withThis()),
-            in(COMMON + "record/RecordsUtil").onlyIf(files -> files.declares(COMMON + "record/RecordsUtil", "downConvert"))
-                .patch("downConvert\\(.*", around(Hook.CONVERT, Hook.WORK_END)),
+            in(remote("RemoteLogManager")).onlyIf(Places::tiers).patch("lookupTimestamp\\(.*", around(Hook.SEARCH, Hook.WORK_END)),
+            in(remote("RemoteLogManager")).onlyIf(Places::tiers).patch("lookupTimestamp\\(.*", before(".*\\.nextBatch\\(.*", Hook.BATCH)),
             in(cleaner).patch("doClean\\(L[^;]*/LogToClean;.*", atStart(Hook.CLEANING).with(NULL, local(1))),
             in(cleaner).patch("buildOffsetMapForSegment\\(.*", around(Hook.COMPACT, Hook.WORK_END)),
+            in(cleaner).patch("buildOffsetMapForSegment\\(.*", before(".*\\.maybeThrottle\\(.*", Hook.BATCH)),
             // The static method of this name only serves the other.
             in(record("MemoryRecords")).patch("filterTo\\((?!.*Iterable).*", around(Hook.COMPACT, Hook.WORK_END)),
             in(record("MemoryRecords")).patch("filterBatch\\(.*", before(ADD, Hook.ELEMENT)),
@@ -241,6 +239,11 @@ public final class Places {
 
     private static boolean limitsRequests(ClassFiles files) {
         return files.declares(COMMON + "protocol/MessageUtil", "MAX_ARRAY_LENGTH");
+    }
+
+    /** Releases before 3.6 have no remote reads. */
+    private static boolean tiers(ClassFiles files) {
+        return files.find(Arrays.asList(remote("RemoteLogReader"))) != null || files.has(LOG + "RemoteStorageFetchInfo");
     }
 
     private static String[] record(String name) {

@@ -81,7 +81,7 @@ public final class Budget {
     private void followHeap() {
         setLimit(autoBytes(heap.stateBytes()));
         boolean hasWaiters = clients.waitingCount() + replicas.waitingCount() > 0;
-        if (hadWaiters && hasWaiters && autoBytes(collections.confirmedStateBytes()) >= 2 * limitBytes) {
+        if (autoBytes(collections.confirmedStateBytes()) >= 2 * limitBytes && hadWaiters && hasWaiters) {
             collections.refreshLater();
         }
         hadWaiters = hasWaiters;

@@ -75,8 +75,9 @@ public final class ForcedCollections {
         return totalMs;
     }
 
-    /** Kafka's own state after the last forced collection, or 0. */
+    /** The least of Kafka's own state that a call has seen since the last forced collection, or 0 before the first. */
     long confirmedStateBytes() {
+        confirmedStateBytes = Math.min(confirmedStateBytes, heap.stateBytes());
         return confirmedStateBytes;
     }
 

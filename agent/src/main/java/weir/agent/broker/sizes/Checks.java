@@ -1,8 +1,11 @@
 package weir.agent.broker.sizes;
 
 import java.nio.ByteBuffer;
+import java.util.ArrayList;
+import java.util.Collections;
 import java.util.List;
-import java.util.function.Supplier;
+import java.util.Set;
+import java.util.WeakHashMap;
 import java.util.stream.IntStream;
 import weir.agent.broker.pool.Budget;
 import weir.agent.core.Members;
@@ -34,24 +37,42 @@ final class Checks implements Handler {
     /** For such a key, the JDK allocates three bytes for each character, and then trims the array. */
     private static final int ENCODED_KEY_FACTOR = 6;
 
+    final Budget budget;
     private final long largeBytes;
     /** A large work is measured each time that it has grown by this much. */
     private final long stepBytes;
     private final Refusals refusals;
     private final LargeWorks largeWorks;
-    private final ThreadLocal<Work> works = ThreadLocal.withInitial(Work::new);
+    private final ThreadLocal<Work> works = ThreadLocal.withInitial(this::newWork);
+    private final Set<Work> ofAllThreads = Collections.synchronizedSet(Collections.newSetFromMap(new WeakHashMap<>()));
     /** Without the hook UNCLEANABLE, the cleaner would return at once to a partition that it has left. */
     private volatile boolean canPostpone;
 
-    Checks(Supplier<Budget> budget, Refusals refusals) {
+    Checks(Budget budget, Refusals refusals) {
+        this.budget = budget;
         this.refusals = refusals;
-        largeWorks = new LargeWorks(budget, refusals);
-        largeBytes = budget.get().heap.largeBytes;
+        largeWorks = new LargeWorks(budget, refusals, this::allWorks);
+        largeBytes = budget.heap.largeBytes;
         stepBytes = largeBytes / 16;
     }
 
+    /** The works in progress will not report their end, and their threads must not keep their requests alive. */
     void close() {
         largeWorks.close();
+        for (Work work : allWorks()) {
+            work.owner = null;
+            work.receive = null;
+        }
+    }
+
+    private Work newWork() {
+        Work work = new Work();
+        ofAllThreads.add(work);
+        return work;
+    }
+
+    private List<Work> allWorks() {
+        return new ArrayList<>(ofAllThreads);
     }
 
     void describe(List<String> lines) {
@@ -63,7 +84,6 @@ final class Checks implements Handler {
         Work work = works.get();
         switch (hook) {
             case PARSE:
-            case CONVERT:
             case VALIDATE:
             case SEARCH:
             case COMPACT:
@@ -73,6 +93,7 @@ final class Checks implements Handler {
                 return end(work, (Throwable) value);
             case CLEANING:
                 work.cleanedPartition = canPostpone ? Members.get(argument, "topicPartition") : null;
+                work.hasCleaningCollected = false;
                 return value;
             case UNCLEANABLE:
                 canPostpone = true;
@@ -97,17 +118,23 @@ final class Checks implements Handler {
     }
 
     /** Returns what the method throws in place of its failure. */
-    private Throwable end(Work work, Throwable failure) {
+    private Throwable end(Work work, Throwable failure) throws ReflectiveOperationException {
         // Kafka wraps what Snappy's constructor throws, which would lose the error code.
         Throwable thrown = failure != null && work.refusal != null && failure.getCause() == work.refusal ? work.refusal : failure;
         // A method may have begun before these checks did.
         if (work.depth > 0 && --work.depth == 0) {
-            work.kind = null;
-            work.owner = null;
-            work.receive = null;
-            work.refusal = null;
-            work.recordErrors = 0;
-            forgetBatch(work);
+            Object refused = work.refusal == null ? null : work.receive;
+            try {
+                forgetBatch(work);
+            } finally {
+                work.kind = null;
+                work.owner = null;
+                work.receive = null;
+                work.refusal = null;
+                work.recordErrors = 0;
+            }
+            // Kafka 3 never returns the buffer of a request that it could not parse to queued.max.request.bytes.
+            Members.first(refused, "close");
         }
         return thrown;
     }

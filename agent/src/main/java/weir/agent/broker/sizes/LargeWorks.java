@@ -1,5 +1,6 @@
 package weir.agent.broker.sizes;
 
+import java.util.List;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.function.BooleanSupplier;
@@ -25,85 +26,111 @@ final class LargeWorks {
     /** A handler may hold its log's lock while it waits, so this stays well below replica.lag.time.max.ms. */
     private static final long TURN_WAIT_SECONDS = 10;
     private static final String ADVICE = "use smaller batches or requests, or raise the broker's -Xmx";
-    private final Supplier<Budget> budget;
+    private final LiveHeap heap;
+    private final ForcedCollections collections;
     private final Refusals refusals;
+    private final Supplier<List<Work>> allWorks;
     private final Postponed postponed = new Postponed();
     /** Its holder takes none of Kafka's locks. */
     private final Semaphore turn = new Semaphore(1, true);
+    /** What all large works have added to the heap's count. */
+    private long countedBytes;
+    private boolean isClosed;
 
-    LargeWorks(Supplier<Budget> budget, Refusals refusals) {
-        this.budget = budget;
+    LargeWorks(Budget budget, Refusals refusals, Supplier<List<Work>> allWorks) {
+        heap = budget.heap;
+        collections = budget.collections;
         this.refusals = refusals;
+        this.allWorks = allWorks;
     }
 
-    /** Admits all that wait, because the works in progress will not report their end. */
-    void close() {
+    /** Admits all that wait, and no longer counts the works in progress. */
+    synchronized void close() {
+        isClosed = true;
+        heap.addWork(-countedBytes);
         turn.release(Integer.MAX_VALUE / 2);
     }
 
     /** Throws a Refusal unless the heap can hold this many bytes beside what the work has. */
     void admit(Work work, long bytes) throws ReflectiveOperationException {
-        LiveHeap heap = (work.large == null ? budget.get() : work.large.budget).heap;
         if (bytes > heap.capacityBytes) {
-            throw end(work, bytes, heap, Outcome.FULL);
+            throw end(work, bytes, Outcome.FULL);
         }
         if (work.large == null) {
             begin(work);
         }
-        // The sample comes first, because the collection that it reads may have preceded the latest allocation.
-        heap.sample();
-        heap.addWork(work.bytes() - work.large.countedBytes);
-        work.large.countedBytes = work.bytes();
-        // The work's small objects count only with lower bounds, so a heap that is full of anything needs a collection.
-        BooleanSupplier fits = () -> bytes <= heap.freeBytes() && Collector.usedBytes() <= heap.capacityBytes;
-        if (work.bytes() + bytes <= work.large.assuredBytes || fits.getAsBoolean()) {
+        count(work.large, work.bytes());
+        long neededBytes = work.bytes() + bytes;
+        BooleanSupplier fits = () -> Math.max(1, bytes) <= freeBytes();
+        if (neededBytes <= work.large.assuredBytes || fits.getAsBoolean()) {
             return;
         }
-        ForcedCollections collections = work.large.budget.collections;
-        if (work.isOnNetworkThread()) {
-            // The retry needs a measurement without this attempt's objects, and without old garbage.
-            long neededBytes = work.bytes() + bytes;
-            Refusal refusal = end(work, bytes, heap, Outcome.NO_BUDGET);
+        if (work.kind == Hook.PARSE) {
+            // A network thread must not wait. The retry needs a measurement without this attempt's objects, and without old garbage.
             work.large.afterEnd = () -> collections.collectLaterFor(() -> neededBytes + heap.largeBytes <= heap.freeBytes());
-            throw refusal;
+            throw end(work, bytes, Outcome.NO_BUDGET);
         }
         Outcome outcome = collections.collectFor(fits, work.large.assuredBytes > 0);
-        if (outcome != Outcome.FITS) {
-            throw end(work, bytes, heap, outcome);
+        if (outcome == Outcome.FITS) {
+            // Half of the free heap allows for the lower bounds, and a work that keeps growing needs only a few collections.
+            work.large.assuredBytes = neededBytes + Math.max(0, heap.freeBytes() - bytes) / 2;
+            work.hasCleaningCollected = work.kind == Hook.COMPACT;
+        } else if (outcome == Outcome.FULL || !work.hasCleaningCollected) {
+            // A cleaning that has used up the budget goes on unmeasured, because each new attempt would use it up at the same batch.
+            throw end(work, bytes, outcome);
         }
-        // Half of the free heap allows for those lower bounds, and a work that keeps growing needs only a few collections.
-        work.large.assuredBytes = work.bytes() + bytes + Math.max(0, heap.freeBytes() - bytes) / 2;
     }
 
     /** What the work has decoded is garbage now. */
     void release(Work work) {
         Work.Large large = work.large;
         work.large = null;
-        if (large.hasTurn) {
-            turn.release();
+        try {
+            count(large, 0);
+        } finally {
+            if (large.hasTurn) {
+                turn.release();
+            }
         }
-        large.budget.heap.sample();
-        large.budget.heap.addWork(-large.countedBytes);
         large.afterEnd.run();
     }
 
     boolean isPostponed(Object partition) {
-        return postponed.skips(partition, budget.get().heap.freeBytes(), Clock.nowMs());
+        return postponed.skips(partition, heap.freeBytes(), Clock.nowMs());
     }
 
     private void begin(Work work) {
-        work.large = new Work.Large(budget.get());
+        work.large = new Work.Large();
         try {
-            work.large.hasTurn = !work.isOnNetworkThread() && turn.tryAcquire(TURN_WAIT_SECONDS, TimeUnit.SECONDS);
+            work.large.hasTurn = work.kind != Hook.PARSE && turn.tryAcquire(TURN_WAIT_SECONDS, TimeUnit.SECONDS);
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
         }
-        work.large.freeBytesBefore = work.large.budget.heap.freeBytes();
+        work.large.freeBytesBefore = heap.freeBytes();
     }
 
-    private Refusal end(Work work, long bytes, LiveHeap heap, Outcome outcome) throws ReflectiveOperationException {
-        long freeBytes = Math.min(heap.freeBytes(), outcome == Outcome.FULL ? Long.MAX_VALUE : heap.capacityBytes - Collector.usedBytes());
-        String shortage = "the decoded " + (work.kind == Hook.PARSE ? "request" : "batch") + " needs at least another " + Math.max(1, bytes)
+    /** The sample comes first, because the collection that it reads has preceded this change. A full heap can make it fail. */
+    private synchronized void count(Work.Large large, long bytes) {
+        try {
+            heap.sample();
+        } finally {
+            long addedBytes = isClosed ? 0 : bytes - large.countedBytes;
+            heap.addWork(addedBytes);
+            countedBytes += addedBytes;
+            large.countedBytes = bytes;
+        }
+    }
+
+    /** Small objects count only with lower bounds, so a heap that is full of anything has nothing free until it is collected. */
+    private long freeBytes() {
+        long unusedBytes = heap.capacityBytes - Collector.usedBytes();
+        return unusedBytes < 0 ? Math.min(unusedBytes, heap.freeBytes()) : heap.freeBytes();
+    }
+
+    private Refusal end(Work work, long wantedBytes, Outcome outcome) throws ReflectiveOperationException {
+        long bytes = Math.max(1, wantedBytes);
+        long freeBytes = freeBytes();
+        String shortage = "the decoded " + (work.kind == Hook.PARSE ? "request" : "batch") + " needs at least another " + bytes
             + " bytes, but only " + Math.max(0, freeBytes) + " are available in a heap of " + heap.maxBytes;
         if (work.kind == Hook.COMPACT) {
             long neededBytes = Math.max(work.bytes() + bytes, work.large == null ? 0 : work.large.freeBytesBefore);
@@ -112,11 +139,16 @@ final class LargeWorks {
         } else if (outcome == Outcome.NO_BUDGET) {
             return refusals.askToRetry(work, shortage + " without a collection; if this repeats, " + ADVICE);
         }
-        // A retry would bring its own request again.
-        long othersBytes = heap.workBytes() - (work.large == null ? 0 : work.large.countedBytes) - heap.footprintBytes(requestBytes());
-        boolean lacksOnlyOthers = othersBytes > 0 && bytes <= freeBytes + othersBytes;
-        return lacksOnlyOthers ? refusals.askToRetry(work, shortage + ", while other requests hold " + othersBytes)
+        long othersBytes = othersBytes(work);
+        return bytes <= freeBytes + othersBytes ? refusals.askToRetry(work, shortage + ", while other requests hold " + othersBytes)
             : refusals.refuse(work, shortage + ": " + ADVICE);
+    }
+
+    /** What the pools and the other threads' works hold, small ones too. A retry would bring its own request again. */
+    private long othersBytes(Work work) throws ReflectiveOperationException {
+        long ownBytes = (work.large == null ? 0 : work.large.countedBytes) + heap.footprintBytes(requestBytes());
+        long smallBytes = allWorks.get().stream().filter(other -> other != work && other.large == null).mapToLong(Work::bytes).sum();
+        return Math.max(0, heap.workBytes() - ownBytes) + smallBytes;
     }
 
     /** The size of the request that this thread handles, or 0. */

@@ -12,6 +12,8 @@ final class Postponed {
 
     /** The partition is skipped until {@code drainedBytes} are free. */
     void add(Object partition, long drainedBytes, long nowMs) {
+        // A partition that has not failed again for so long has been cleaned or deleted.
+        entries.values().removeIf(entry -> nowMs - entry.sinceMs > 2 * MAX_PAUSE_MS);
         Entry earlier = entries.get(partition);
         long pauseMs = earlier == null ? FIRST_PAUSE_MS : Math.min(2 * earlier.pauseMs, MAX_PAUSE_MS);
         entries.put(partition, new Entry(drainedBytes, pauseMs, nowMs));

@@ -37,11 +37,15 @@ public final class SizesPart extends Part {
 
     @Override
     protected void start(Options options) throws Exception {
+        // After a fault, the part heap starts with new pools.
+        if (checks != null && checks.budget != budget.get()) {
+            stop();
+        }
         if (checks == null && broker.runs()) {
             unchecked = patcher.installIn(broker.loader()).omitted;
             limitsRequests = Places.limitsRequests(broker.loader());
             budget.get().heap.watch();
-            checks = new Checks(budget, new Refusals(broker.loader(), broker::warn));
+            checks = new Checks(budget.get(), new Refusals(broker.loader(), broker::warn));
             Boundary.of(Feature.SIZES).open(checks);
         }
     }
@@ -65,8 +69,8 @@ public final class SizesPart extends Part {
     }
 
     @Override
-    protected void check() {
-        Boundary.of(Feature.SIZES).check();
+    protected void check() throws Exception {
+        patcher.check();
     }
 
     @Override

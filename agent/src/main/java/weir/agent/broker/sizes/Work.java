@@ -1,6 +1,5 @@
 package weir.agent.broker.sizes;
 
-import weir.agent.broker.pool.Budget;
 import weir.agent.hook.Hook;
 
 /** The request or the batch that one thread decodes, with lower bounds of what Kafka keeps of it at this moment. */
@@ -28,6 +27,8 @@ final class Work {
     Throwable refusal;
     /** Null unless the thread is a cleaner. It stays from one work to the next. */
     Object cleanedPartition;
+    /** The cleaning of that partition has had a forced collection. */
+    boolean hasCleaningCollected;
 
     long bytes() {
         return keptBytes + recordBytes + headerBytes + bufferBytes;
@@ -38,13 +39,8 @@ final class Work {
         headerBytes = 0;
     }
 
-    boolean isOnNetworkThread() {
-        return kind == Hook.PARSE || kind == Hook.CONVERT;
-    }
-
     /** What only a work of at least a sixteenth of the heap has. */
     static final class Large {
-        final Budget budget;
         /** The free heap before this work. */
         long freeBytesBefore;
         /** The part of the work that the heap has counted. */
@@ -54,9 +50,5 @@ final class Work {
         boolean hasTurn;
         /** It runs once the work is garbage. */
         Runnable afterEnd = () -> { };
-
-        Large(Budget budget) {
-            this.budget = budget;
-        }
     }
 }

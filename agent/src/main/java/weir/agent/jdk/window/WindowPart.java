@@ -113,8 +113,8 @@ public final class WindowPart extends Part {
     }
 
     @Override
-    protected void check() {
-        BOUNDARY.check();
+    protected void check() throws Exception {
+        patcher.check();
     }
 
     @Override

@@ -29,8 +29,17 @@ class ChecksTest {
     final boolean compactedTopic = true;
     private final List<byte[]> live = new ArrayList<>();
     private final List<String> log = Collections.synchronizedList(new ArrayList<>());
-    private Budget budget = Budgets.withAmpleTime();
-    private final Checks checks = new Checks(() -> budget, new Refusals(getClass().getClassLoader(), log::add));
+    private Budget budget;
+    private Checks checks;
+
+    ChecksTest() {
+        use(Budgets.withAmpleTime());
+    }
+
+    private void use(Budget newBudget) {
+        budget = newBudget;
+        checks = new Checks(budget, new Refusals(getClass().getClassLoader(), log::add));
+    }
 
     @AfterEach
     void nothingStaysCounted() {
@@ -97,7 +106,7 @@ class ChecksTest {
 
     @Test
     void aWorkThatHasHadACollectionReachesAResult() {
-        budget = Budgets.withTimeForOneCollection();
+        use(Budgets.withTimeForOneCollection());
         fillHeapTo(100);
         live.clear();
         assertEquals(REFUSED, work(Hook.VALIDATE, () -> {
@@ -121,7 +130,7 @@ class ChecksTest {
 
     @Test
     void withoutTimeForACollectionTheClientRetries() {
-        budget = Budgets.withoutTime();
+        use(Budgets.withoutTime());
         fillHeapTo(100);
         assertEquals(RETRY, record(Hook.VALIDATE, 60));
         assertEquals(REFUSED, record(Hook.VALIDATE, 1500), "no collection could help");
@@ -132,11 +141,11 @@ class ChecksTest {
     void aNetworkThreadNeitherCollectsNorWaitsAndTheRetryFindsTheGarbageGone() {
         fillHeapTo(100);
         live.clear();
-        assertEquals(RETRY, record(Hook.CONVERT, 60));
+        assertEquals(RETRY, record(Hook.PARSE, 60));
         budget.collections.collectLaterFor(() -> true).join();
         assertEquals(ACCEPTED, work(Hook.VALIDATE, () -> {
             call(Hook.RECORD, 10 * MIB);
-            assertEquals(ACCEPTED, onAnotherThread(() -> record(Hook.CONVERT, 60)).join());
+            assertEquals(ACCEPTED, onAnotherThread(() -> record(Hook.PARSE, 60)).join());
         }));
     }
 
@@ -168,6 +177,40 @@ class ChecksTest {
         assertEquals(0, isUncleanable(topicPartition));
         assertEquals(ACCEPTED, record(Hook.COMPACT, 60));
         assertTrue(log.size() == 1 && log.get(0).matches("postponed cleaning a partition: thread=\\S+ partition=orders-0: .*"), "" + log);
+    }
+
+    @Test
+    void aCleaningOfManyLargeBatchesNeedsTimeForOnlyOneCollection() {
+        use(Budgets.withTimeForOneCollection());
+        cleanerTurnsToThePartition();
+        for (int batch = 0; batch < 3; batch++) {
+            // The previous batch has become old garbage.
+            fillHeapTo(100);
+            live.clear();
+            assertEquals(ACCEPTED, record(Hook.COMPACT, 60));
+        }
+        cleanerTurnsToThePartition();
+        assertEquals(ABORTED, record(Hook.COMPACT, 60));
+    }
+
+    @Test
+    void theSmallBatchesOfOtherHandlersAreAPassingShortage() {
+        fillHeapTo(100);
+        assertEquals(ACCEPTED, work(Hook.VALIDATE, () -> {
+            call(Hook.RECORD, 7 * MIB);
+            assertEquals(RETRY, onAnotherThread(() -> record(Hook.VALIDATE, 27)).join());
+        }));
+        assertEquals(REFUSED, record(Hook.VALIDATE, 27));
+    }
+
+    @Test
+    void aDetachEndsTheCountOfAWorkInProgress() {
+        fillHeapTo(20);
+        handle(Hook.VALIDATE, null, 0, this, null);
+        call(Hook.RECORD, 10 * MIB);
+        call(Hook.ELEMENT, 0);
+        assertTrue(budget.heap.workBytes() > 10 * MIB);
+        checks.close();
     }
 
     @Test

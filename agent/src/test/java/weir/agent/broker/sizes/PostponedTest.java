@@ -17,5 +17,8 @@ class PostponedTest {
             assertFalse(postponed.skips("orders-0", 100, 0));
             assertFalse(postponed.skips("orders-1", 0, 0));
         }
+        long laterMs = 3 * Postponed.MAX_PAUSE_MS;
+        postponed.add("orders-0", 100, laterMs);
+        assertFalse(postponed.skips("orders-0", 99, laterMs + Postponed.FIRST_PAUSE_MS));
     }
 }
