@@ -1,13 +1,16 @@
-"""Real HDFS with Kerberos, and with a failover of its NameNode."""
+"""Real HDFS with Kerberos, with a failover of its NameNode, and with a NameNode that has several addresses."""
 
 import signal
+import socket
 
 import pytest
 
+from install.test_host import isolate
 from tier.partition import await_objects, await_offset, check_history, health, small_topic, write
 from weirtest.hadoop import Kerberized, NameService
 from weirtest.kit import check, equal, wait_until
 from weirtest.logins import Realm
+from weirtest.stores import PREFIX, Hdfs
 from weirtest.tiered import EARLIEST_LOCAL, Tiered
 
 pytestmark = pytest.mark.jvm
@@ -82,3 +85,26 @@ def test_failover_from_a_namenode_that_does_not_respond_and_back_from_a_dead_one
         check_history(server.crash(), "t", 0, end)
         test.prove("with only a standby /health says so; all continues when it becomes active")
         await_objects(store, "t", range(0, end - 3, 30))
+
+
+@pytest.mark.root
+@pytest.mark.seconds(30)
+@pytest.mark.parametrize("is_name_service", [False, pytest.param(True, marks=pytest.mark.full)])
+def test_a_namenode_is_reached_although_its_first_address_is_dead(test, is_name_service):
+    become = isolate(test)
+    become("localhost", "")
+    store = Hdfs(test.scratch / "store")
+    # The resolver puts IPv6 first. A listener whose queue is full drops packets.
+    become("localhost", "::1 namenode\n127.0.0.1 namenode")
+    dead = socket.create_server(("::1", store.port), family=socket.AF_INET6, backlog=0)
+    queued = socket.create_connection(("::1", store.port))
+    equal(socket.getaddrinfo("namenode", store.port)[0][4][0], "::1", "the first address")
+    properties = {"remote.log.storage.url": f"hdfs://{'ns' if is_name_service else f'namenode:{store.port}'}/{PREFIX}",
+                  "rsm.config.hdfs.conf.dfs.ha.namenodes.ns": "nn1", "rsm.config.hdfs.conf.dfs.namenode.rpc-address.ns.nn1": f"namenode:{store.port}"}
+    with dead, queued, Tiered(test, store, properties | {"rsm.config.request.timeout.ms": 4500}) as server:
+        end = begin(server.wire())
+        check(server.said(f"connecting to 127.0.0.1:{store.port}"), "the log does not name the address:", server.tail())
+        test.prove("segments are copied while the first address drops packets")
+        dead.listen(100)
+        check_history(server.crash(), "t", 0, end)
+        test.prove("they are read while the first address accepts connections and never responds")

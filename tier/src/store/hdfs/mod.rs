@@ -5,6 +5,7 @@
 
 pub(super) mod configuration;
 mod entities;
+mod name_node;
 mod name_nodes;
 mod settings;
 #[cfg(test)]
@@ -44,12 +45,15 @@ impl Hdfs {
     /// Reads Hadoop's configuration files. It connects at the first request.
     pub(super) fn open(config: &StoreConfig) -> Result<Hdfs, String> {
         let settings = Settings::load(config, &|name| std::env::var(name).ok())?;
-        let name_nodes = NameNodes::new(config, &settings)?;
-        Ok(Hdfs { name_nodes, root: config.path.display().to_string(), file_mode: settings.file_mode })
+        let (root, file_mode) = (config.path.display().to_string(), settings.file_mode);
+        Ok(Hdfs { name_nodes: NameNodes::new(config, settings)?, root, file_mode })
     }
 
     async fn remove(&self, path: &str, recursive: bool, attempt: &Attempt) -> Result<(), Failure> {
-        self.name_nodes.call(attempt, |client| client.delete(path, recursive)).await.map(drop)
+        self.name_nodes
+            .call(attempt, |client| async move { client.delete(path, recursive).await })
+            .await
+            .map(drop)
     }
 
     fn path(&self, key: &str) -> String {
@@ -60,19 +64,23 @@ impl Hdfs {
 #[async_trait]
 impl Backend for Hdfs {
     async fn upload(&self, key: &str, source: &Source, attempt: &Attempt) -> Result<(), Failure> {
-        let path = self.path(key);
-        let partial = format!("{path}{PARTIAL_SUFFIX}");
+        let path = &self.path(key);
+        let partial = &format!("{path}{PARTIAL_SUFFIX}");
         let write = async {
             // Delete any file from an earlier attempt first. That also ends its HDFS lease, which would block creating the
             // new file.
-            self.remove(&partial, false, attempt).await?;
-            let options = WriteOptions::default().permission(self.file_mode);
-            let writer =
-                self.name_nodes.call(attempt, |client| client.create(&partial, options.clone())).await?;
+            self.remove(partial, false, attempt).await?;
+            let options = &WriteOptions::default().permission(self.file_mode);
+            let writer = self
+                .name_nodes
+                .call(attempt, |client| async move { client.create(partial, options).await })
+                .await?;
             tokio::spawn(write_and_close(source.clone(), writer, attempt.clone()))
                 .await
                 .map_err(Failure::unavailable)??;
-            self.name_nodes.call(attempt, |client| client.rename(&partial, &path, true)).await
+            self.name_nodes
+                .call(attempt, |client| async move { client.rename(partial, path, true).await })
+                .await
         };
         write
             .await
@@ -87,8 +95,8 @@ impl Backend for Hdfs {
         cache_dir: &Path,
         attempt: &Attempt,
     ) -> Result<Fetched, Failure> {
-        let path = self.path(key);
-        let reader = self.name_nodes.call(attempt, |client| client.read(&path)).await?;
+        let path = &self.path(key);
+        let reader = self.name_nodes.call(attempt, |client| async move { client.read(path).await }).await?;
         // Check the file's size first, because the HDFS library panics on a range beyond the end of the file.
         Failure::check_size(reader.file_length() as u64, size_bytes)?;
         let mut file = CacheFile::new(cache_dir, &range)?;
@@ -103,8 +111,9 @@ impl Backend for Hdfs {
     }
 
     async fn size(&self, key: &str, attempt: &Attempt) -> Result<u64, Failure> {
-        let path = self.path(key);
-        Ok(self.name_nodes.call(attempt, |client| client.get_file_info(&path)).await?.length as u64)
+        let path = &self.path(key);
+        let status = self.name_nodes.call(attempt, |client| async move { client.get_file_info(path).await });
+        Ok(status.await?.length as u64)
     }
 
     async fn delete(&self, key: &str, attempt: &Attempt) -> Result<(), Failure> {

@@ -7,21 +7,21 @@
 //! response. An upload that a failover interrupts starts again.
 
 use std::fs::File;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use hdfs_native::{Client, ClientBuilder, HdfsError};
-use tokio::runtime::Handle;
+use hdfs_native::{Client, HdfsError};
 
 use super::failure;
+use super::name_node::NameNode;
 use super::settings::Settings;
 use crate::store::attempt::{Attempt, STEP_BYTES};
 use crate::store::config::StoreConfig;
 use crate::store::error::Failure;
 
 pub(super) struct NameNodes {
-    /// The address and the client of each NameNode.
-    clients: Vec<(String, Client)>,
+    all: Vec<NameNode>,
     /// The index of the NameNode that the next call tries first.
     first: AtomicUsize,
     /// The timeout for one NameNode. It is below the request timeout, and by default equals the 20 s of Hadoop's client.
@@ -30,7 +30,7 @@ pub(super) struct NameNodes {
 
 impl NameNodes {
     /// Creates a client for each NameNode. A client connects at its first call.
-    pub(super) fn new(config: &StoreConfig, settings: &Settings) -> Result<NameNodes, String> {
+    pub(super) fn new(config: &StoreConfig, settings: Settings) -> Result<NameNodes, String> {
         if let Some(keytab) = config.get("hdfs.kerberos.keytab") {
             let path = keytab.strip_prefix("FILE:").unwrap_or(keytab);
             if !settings.uses_kerberos {
@@ -41,27 +41,28 @@ impl NameNodes {
                 return Err(format!("rsm.config.hdfs.kerberos.keytab={keytab}: {error}"));
             }
         }
-        let client = |address: &String| Ok((address.clone(), client(config, settings, address)?));
-        let clients = settings.name_nodes.iter().map(client).collect::<Result<_, String>>()?;
+        let settings = Arc::new(settings);
+        let all = settings.name_nodes.iter().map(|address| NameNode::new(config, &settings, address));
+        let all = all.collect::<Result<_, String>>()?;
         let (name_nodes, kerberos) = (settings.name_nodes.join(","), settings.uses_kerberos);
         tracing::info!(%name_nodes, kerberos, "using HDFS");
-        Ok(NameNodes { clients, first: AtomicUsize::new(0), timeout: config.timeout * 2 / 3 })
+        Ok(NameNodes { all, first: AtomicUsize::new(0), timeout: config.timeout * 2 / 3 })
     }
 
     /// Runs `call` on the active NameNode, trying each NameNode at most once. After a failover, `call` may have taken effect
     /// twice.
-    pub(super) async fn call<'a, T, F: Future<Output = Result<T, HdfsError>>>(
-        &'a self,
+    pub(super) async fn call<T, F: Future<Output = Result<T, HdfsError>>>(
+        &self,
         attempt: &Attempt,
-        call: impl Fn(&'a Client) -> F,
+        call: impl Fn(Client) -> F,
     ) -> Result<T, Failure> {
-        if let [(_, only)] = &self.clients[..] {
-            return call(only).await.map_err(failure);
+        if let [only] = &self.all[..] {
+            return only.call(call).await.map_err(failure);
         }
-        let (first, count, mut reasons) = (self.first.load(Relaxed), self.clients.len(), Vec::new());
+        let (first, count, mut reasons) = (self.first.load(Relaxed), self.all.len(), Vec::new());
         for index in (first..first + count).map(|index| index % count) {
-            let (address, client) = &self.clients[index];
-            let reason = match tokio::time::timeout(self.timeout, call(client)).await {
+            let (name_node, address) = (&self.all[index], &self.all[index].address);
+            let reason = match tokio::time::timeout(self.timeout, name_node.call(&call)).await {
                 Err(_) => format!("no response for {} ms", self.timeout.as_millis()),
                 Ok(Err(error)) if is_standby(&error) => "it is not active".to_owned(),
                 Ok(Err(HdfsError::IOError(error))) => error.to_string(),
@@ -86,32 +87,4 @@ impl NameNodes {
 fn is_standby(error: &HdfsError) -> bool {
     matches!(error, HdfsError::RPCError(class, _) | HdfsError::FatalRPCError(class, _)
         if class.ends_with(".StandbyException") || class.ends_with(".ObserverRetryOnActiveException"))
-}
-
-fn client(config: &StoreConfig, settings: &Settings, address: &str) -> Result<Client, String> {
-    let mut properties = settings.properties.clone();
-    // Configure the NameNode under the name service's name, because delegation tokens are issued for the name service.
-    if let Some(name) = &settings.name_service {
-        properties.insert(format!("dfs.ha.namenodes.{name}"), "only".to_owned());
-        properties.insert(format!("dfs.namenode.rpc-address.{name}.only"), address.to_owned());
-    }
-    properties.insert("dfs.client.failover.max.attempts".to_owned(), "0".to_owned());
-    let mut builder = ClientBuilder::new()
-        .with_url(format!("hdfs://{}", settings.name_service.as_deref().unwrap_or(address)))
-        // Give the HDFS library a configuration directory that does not exist, so that it reads no configuration file
-        // itself.
-        .with_config_dir("/dev/null")
-        .with_config(properties)
-        .with_io_runtime(Handle::current());
-    // With Kerberos, ignore a user name that comes from `HADOOP_USER_NAME`, as Hadoop does, because the HDFS library would
-    // treat it as a proxy user. A user name set in the configuration still applies.
-    let user = config.get("hdfs.user").filter(|_| !settings.uses_kerberos || config.is_written("hdfs.user"));
-    builder = user.into_iter().fold(builder, ClientBuilder::with_user);
-    builder = config
-        .get("hdfs.kerberos.principal")
-        .into_iter()
-        .fold(builder, ClientBuilder::with_kerberos_principal);
-    builder =
-        config.get("hdfs.kerberos.keytab").into_iter().fold(builder, ClientBuilder::with_kerberos_keytab);
-    builder.build().map_err(|error| failure(error).detail)
 }
