@@ -21,6 +21,8 @@ mod offsets;
 mod partition;
 mod records;
 mod roster;
+#[cfg(test)]
+mod scarce_memory;
 mod shard;
 mod subscription;
 mod typed_group;

@@ -13,6 +13,7 @@ use crate::command::{CoordinatorRecord, Missed};
 use crate::consumer_group::outbox::record_charge_bytes;
 use crate::consumer_group::records::{record, tombstone};
 use crate::consumer_group::{ConsumerError, FIRST_EPOCH};
+use crate::error::GroupError;
 
 /// One part of a member's state, such as its metadata or its target assignment, that is stored in a record type of its own.
 pub(crate) trait Part: Debug + Default + PartialEq {
@@ -166,6 +167,13 @@ impl<P: GroupProtocol> Roster<P> {
     /// Whether the group's target assignment is outdated and may be recomputed now.
     pub(crate) fn is_assignment_due(&self, now_ms: i64) -> bool {
         self.epoch != self.assignment_epoch && now_ms >= self.next_assignment_ms
+    }
+
+    /// Handles the failure of a step that every heartbeat attempts, such as a new assignment. A refused request must change
+    /// nothing, so one that has changed the group succeeds, and a later heartbeat gets the error. No member gets an error
+    /// that passes by itself.
+    pub(crate) fn postpone_or_refuse(&self, error: GroupError) -> Result<(), GroupError> {
+        if error.is_retriable() || !self.journal.is_empty() { Ok(()) } else { Err(error) }
     }
 
     pub(crate) fn next_epoch(&mut self) -> i32 {

@@ -1,4 +1,4 @@
-"""The topic ids of committed offsets, while their coordinator is down and after a rollback to Kafka 3.9."""
+"""Committed offsets while their coordinator is down, after a rollback to Kafka 3.9, and when a commit cannot wait for replication."""
 
 import pytest
 
@@ -8,6 +8,7 @@ from weirtest.kit import equal, wait_until
 from weirtest.session import ask
 
 pytestmark = pytest.mark.jvm
+LOAD_IN_PROGRESS = 14
 
 
 def committed(node, topic):
@@ -32,3 +33,20 @@ def test_a_recreated_topic_has_no_offsets_and_kafka_3_9_reads_the_others(test):
         coordinator.swap(JVM)
         equal([committed(coordinator, it) for it in ("recreated", "kept")], [-1, 6], "the offsets on Kafka 3.9")
         test.prove("the offsets of the deleted topic are gone, and Kafka 3.9 loads those with a topic id")
+
+
+@pytest.mark.seconds(15)
+def test_a_commit_without_memory_to_wait_stores_nothing(test):
+    with Cluster(test, [WEIR, WEIR], properties=ONE_PARTITION | {"max.waiting.requests": 1}, budget_mib=64) as cluster:
+        coordinator = cluster[1]
+        cluster.create_topic([[1, 2]], {"cleanup.policy": "compact"}, OFFSETS)
+        cluster.create_topic([[2]], name="t")
+        equal(settled(lambda: ask(coordinator, lambda it: it.commit("g", "t", 0, 5)), "OffsetCommit"), 0, "OffsetCommit")
+        # The request needs more memory than either budget in which it could wait. Only its first partition exists.
+        topics = [{"name": "t", "partitions": [{"index": it, "offset": 9, "leader_epoch": -1, "metadata": ""} for it in range(24_000)]}]
+        response = ask(coordinator, lambda it: it.call("OffsetCommit", group="g", generation=-1, member="", topics=topics))
+        equal([it["error"] for it in response["topics"][0]["partitions"] if it["index"] == 0], [LOAD_IN_PROGRESS], "the error of the large commit")
+        # This commit would follow the large one in the log.
+        equal(ask(coordinator, lambda it: it.commit("other", "t", 0, 1)), 0, "OffsetCommit")
+        equal(committed(coordinator, "t"), 5, "the offset")
+        test.prove("a commit that is refused for lack of memory to wait leaves the offset as it was")

@@ -15,7 +15,7 @@ use weir_metadata::controller::{Controller, ControllerResult};
 use weir_metadata::properties::keys;
 use weir_net::SMALL_BYTES;
 use weir_protocol::messages::ErrorCode;
-use weir_protocol::wire::{DecodeError, Reader};
+use weir_protocol::wire::{DecodeError, Reader, Uuid};
 
 use super::context::RequestContext;
 use crate::api::error::ConnectionError;
@@ -315,9 +315,23 @@ impl Request {
         slot: &Slot,
         command: Command,
     ) -> Result<GroupReply, ErrorCode> {
+        self.coordinate_resolved(slot, command, &[]).await
+    }
+
+    /// As [`Request::coordinate`], with the id for which the handler has accepted each topic of an OffsetCommit.
+    pub(crate) async fn coordinate_resolved(
+        &mut self,
+        slot: &Slot,
+        command: Command,
+        topic_ids: &[Uuid],
+    ) -> Result<GroupReply, ErrorCode> {
         let groups = Arc::clone(&self.broker.coordinators.groups);
+        // A request that is refused because it cannot wait must not have changed its group.
+        if self.broker.role.is_member() && groups.waits_for_its_change(slot, &command) {
+            self.prepare_to_replicate()?;
+        }
         let waits_for_members = matches!(command, Command::JoinGroup(_) | Command::SyncGroup(_));
-        let pending = match groups.submit(slot, command) {
+        let pending = match groups.submit(slot, command, topic_ids) {
             Ok(response) => return Ok(response),
             Err(pending) => pending,
         };

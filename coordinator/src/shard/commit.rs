@@ -47,7 +47,7 @@ impl Shard {
         &mut self,
         now_ms: i64,
         token: Token,
-        request: OffsetCommit,
+        (request, topic_ids): (OffsetCommit, &[Uuid]),
         producer_id: Option<i64>,
         effects: &mut Effects,
     ) {
@@ -72,7 +72,7 @@ impl Shard {
                 return turn.respond_now(token, refused(request, &error));
             }
         };
-        turn.commit(group, token, request, producer_id);
+        turn.commit(group, token, (request, topic_ids), producer_id);
         let group_id = Arc::clone(&group.id);
         self.settle(&group_id);
     }
@@ -125,7 +125,13 @@ fn validate_commit(group: &Group, request: &OffsetCommit, is_transactional: bool
 }
 
 impl Turn<'_> {
-    fn commit(&mut self, group: &mut Group, token: Token, request: OffsetCommit, producer_id: Option<i64>) {
+    fn commit(
+        &mut self,
+        group: &mut Group,
+        token: Token,
+        (request, topic_ids): (OffsetCommit, &[Uuid]),
+        producer_id: Option<i64>,
+    ) {
         let is_anonymous =
             request.generation_id < 0 && request.member_id.is_empty() && request.group_instance_id.is_none();
         let validated = if producer_id.is_some() && is_anonymous && !group.is_share_group() {
@@ -152,11 +158,18 @@ impl Turn<'_> {
         let mut responses = Vec::with_capacity(request.topics.len());
         let mut size_bytes = 0;
         let mut allowance = self.allowance(group);
-        // The record of an offset with its own retention has no field for the topic id.
-        let catalog = self.consumers.filter(|_| expire_timestamp_ms < 0).map(|it| it.topics());
-        for topic in request.topics {
-            let found = catalog.as_ref().and_then(|it| it.by_name(&topic.topic));
-            let topic_id = found.map_or(Uuid::ZERO, |(id, _)| id);
+        let catalog = self.consumers.map(|it| it.topics());
+        for (position, topic) in request.topics.into_iter().enumerate() {
+            let current_id = catalog.as_ref().and_then(|it| it.by_name(&topic.topic)).map(|(id, _)| id);
+            if topic_ids.get(position).is_some_and(|id| Some(*id) != current_id) {
+                // The topic was deleted after the caller had accepted it. The commit counts as earlier than that deletion,
+                // which has taken its offsets along. A new topic with the same name must not get them.
+                let partitions = topic.partitions.iter().map(|it| (it.partition, None)).collect();
+                responses.push(OffsetTopicReply { topic: topic.topic, partitions });
+                continue;
+            }
+            // The record of an offset with its own retention has no field for the topic id.
+            let topic_id = current_id.filter(|_| expire_timestamp_ms < 0).unwrap_or(Uuid::ZERO);
             let name =
                 group.offsets.topic_name(&topic.topic).unwrap_or_else(|| Arc::from(topic.topic.as_str()));
             let mut results = Vec::with_capacity(topic.partitions.len());

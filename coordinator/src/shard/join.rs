@@ -98,6 +98,11 @@ impl Joining {
         Arc::from(format!("{prefix}-{}", hyphenated(self.fresh_id)))
     }
 
+    /// Whether the member only gets an id, with which it must join again.
+    fn becomes_pending(&self) -> bool {
+        self.member_id.is_empty() && self.instance_id.is_none() && self.needs_known_id
+    }
+
     fn charge_bytes(&self) -> usize {
         let id = self.instance_id.as_ref().map_or(self.client_id.len(), |id| 2 * id.len()) + 37;
         new_member_charge_bytes(id + self.client_id.len() + self.client_host.len(), &self.protocols)
@@ -113,7 +118,7 @@ pub(crate) fn reason_text(reason: Option<&str>) -> String {
 }
 
 impl Shard {
-    /// The checks that need no group. A request that fails them must not convert an empty group of another protocol.
+    /// The checks that need no group.
     pub(super) fn check_join(&self, request: &JoinGroup) -> Result<(), GroupError> {
         let (min_ms, max_ms) = (self.config.min_session_timeout_ms, self.config.max_session_timeout_ms);
         let timeout_ms = request.session_timeout_ms;
@@ -196,7 +201,12 @@ impl Turn<'_> {
         if let Err(error) = self.admit_member(group, &joining) {
             return self.respond_to_join(token, JoinGroupReply::refused(member_id, error));
         }
-        if is_unknown { self.join_without_id(group, joining) } else { self.join_with_id(group, joining) }
+        if is_unknown {
+            self.replace_with_classic(group);
+            self.join_without_id(group, joining);
+        } else {
+            self.join_with_id(group, joining);
+        }
     }
 
     /// Whether `group.max.size` lets the member join. During a rebalance, the members that rejoined first keep their places.
@@ -236,6 +246,13 @@ impl Turn<'_> {
                 if self.usage.members() >= limit {
                     return Err(self.limit(&group.id, Unavailable::Members { limit }));
                 }
+                let limit = self.limits.pending_members;
+                if joining.becomes_pending()
+                    && self.usage.pending_members() >= limit
+                    && group.footprint().pending_members >= OWN_PENDING_MEMBERS.min(limit)
+                {
+                    return Err(self.limit(&group.id, Unavailable::PendingMembers { limit }));
+                }
                 self.admit_bytes(&group.id, size_bytes + joining.protocol_type.len())
             }
         }
@@ -253,14 +270,7 @@ impl Turn<'_> {
         match (holder, joining.instance_id.is_some()) {
             (Some(old_id), _) => self.replace_static_member(group, joining, &old_id, new_id),
             (None, true) => self.add_member(group, joining, new_id, false),
-            (None, false) if joining.needs_known_id => {
-                let limit = self.limits.pending_members;
-                if self.usage.pending_members() >= limit
-                    && group.footprint().pending_members >= OWN_PENDING_MEMBERS.min(limit)
-                {
-                    let error = self.limit(&group.id, Unavailable::PendingMembers { limit });
-                    return self.respond_to_join(joining.token, JoinGroupReply::refused("", error));
-                }
+            (None, false) if joining.becomes_pending() => {
                 let deadline_ms = self.after(joining.session_timeout_ms);
                 group.add_pending_member(Arc::clone(&new_id), deadline_ms);
                 self.respond_to_join(

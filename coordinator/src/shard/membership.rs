@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::command::{
-    Effects, Heartbeat, LeaveGroup, LeaveGroupMemberReply, LeavingMember, Reply, SyncGroup, Token,
+    Effects, Heartbeat, LeaveGroup, LeaveGroupMemberReply, LeavingMember, Reply, SyncGroup, SyncGroupReply,
+    Token,
 };
 use crate::error::{GroupError, Unavailable};
 use crate::group::{Group, GroupState};
@@ -161,7 +162,10 @@ impl Turn<'_> {
             .collect();
         let size_bytes: usize = assignments.iter().map(|(_, assignment)| assignment.len()).sum();
         if let Err(error) = self.admit_bytes(&group.id, size_bytes) {
-            return self.assignment_written(group, generation, Vec::new(), Some(error));
+            // The generation stays, and the other members wait on. The leader is alive, and will send its assignment again.
+            let leader = group.leader_or_empty();
+            self.release_sync(group, &leader, SyncGroupReply::refused(error));
+            return self.touch(group, &leader);
         }
         let of: HashMap<&str, &Arc<[u8]>> = assignments.iter().map(|(id, bytes)| (&**id, bytes)).collect();
         let record = self.group_record(group, size_bytes, |member| {

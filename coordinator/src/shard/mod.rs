@@ -11,6 +11,9 @@
 //! for, [`Shard::tick`] at [`Shard::next_deadline_ms`], [`Shard::cancel`] for connections that vanish; at
 //! last [`Shard::unload`].
 //!
+//! A request that one of the limits refuses changes nothing but its sender's session. Every handler therefore passes all of
+//! its checks before its first change, and a conversion of a group works on a draft until then.
+//!
 //! `now_ms` everywhere is a monotonic clock ([`Usage::set_wall_ahead_ms`] relates it to the wall clock).
 //!
 //! The holder of the shard's lock appends the effects of a call before it releases the lock, or queues them
@@ -37,6 +40,7 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use weir_protocol::messages::group_records::GroupMetadataValue;
+use weir_protocol::wire::Uuid;
 
 pub use self::inspect::{
     DescribedGroup, DescribedMember, GroupFilter, GroupView, ListedGroup, MemberView, OffsetsView, ShardStats,
@@ -224,6 +228,18 @@ impl Shard {
 
     /// Handles a request. Its response is in the effects of this call or of a later one, exactly once.
     pub fn handle(&mut self, now_ms: i64, token: Token, command: Command) -> Effects {
+        self.handle_resolved(now_ms, token, command, &[])
+    }
+
+    /// As [`Shard::handle`]. `topic_ids` has the id for which the caller has accepted each topic of an OffsetCommit.
+    #[doc(hidden)]
+    pub fn handle_resolved(
+        &mut self,
+        now_ms: i64,
+        token: Token,
+        command: Command,
+        topic_ids: &[Uuid],
+    ) -> Effects {
         let mut effects = Effects::default();
         if let Err(error) = self.check(&command) {
             effects.replies.push((token, refusal(command, error)));
@@ -236,7 +252,9 @@ impl Shard {
             Command::SyncGroup(request) => self.sync_group(now_ms, token, request, &mut effects),
             Command::Heartbeat(request) => self.heartbeat(now_ms, token, request, &mut effects),
             Command::LeaveGroup(request) => self.leave_group(now_ms, token, request, &mut effects),
-            Command::OffsetCommit(request) => self.offset_commit(now_ms, token, request, None, &mut effects),
+            Command::OffsetCommit(request) => {
+                self.offset_commit(now_ms, token, (request, topic_ids), None, &mut effects)
+            }
             Command::OffsetDelete(request) => self.offset_delete(now_ms, token, request, &mut effects),
             Command::DeleteGroups(request) => self.delete_groups(token, request, &mut effects),
         }

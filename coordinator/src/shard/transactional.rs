@@ -113,6 +113,18 @@ impl Shard {
         producer_id: i64,
         request: OffsetCommit,
     ) -> Effects {
+        self.commit_resolved_in_transaction(now_ms, token, producer_id, (request, &[]))
+    }
+
+    /// As [`Shard::commit_in_transaction`], with the topic ids of [`Shard::handle_resolved`].
+    #[doc(hidden)]
+    pub fn commit_resolved_in_transaction(
+        &mut self,
+        now_ms: i64,
+        token: Token,
+        producer_id: i64,
+        (request, topic_ids): (OffsetCommit, &[Uuid]),
+    ) -> Effects {
         let mut effects = Effects::default();
         let each = request.topics.iter().flat_map(|topic| {
             let sizes = topic.partitions.iter().map(|it| it.metadata.as_ref().map_or(0, String::len));
@@ -129,7 +141,9 @@ impl Shard {
             })
         });
         match admitted {
-            Ok(()) => self.offset_commit(now_ms, token, request, Some(producer_id), &mut effects),
+            Ok(()) => {
+                self.offset_commit(now_ms, token, (request, topic_ids), Some(producer_id), &mut effects)
+            }
             Err(error) => effects.replies.push((token, refusal(Command::OffsetCommit(request), error))),
         }
         effects

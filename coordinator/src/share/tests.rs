@@ -1,4 +1,4 @@
-//! A leader and its share coordinator under random requests, failed appends, restarts and pruning.
+//! A leader and its share coordinator under random requests, failed appends, a lack of memory, restarts and pruning.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,6 +8,7 @@ use weir_protocol::wire::Uuid;
 
 use super::state::combine;
 use super::*;
+use crate::scarce_memory::ScarceMemory;
 use crate::{AppendError, CoordinatorRecord, GroupMemory, Growth, Token, Usage};
 
 struct Coordinator {
@@ -141,8 +142,9 @@ fn every_record_ends_and_none_returns_after_a_confirmed_acknowledgement() {
                         leader.acknowledge(now_ms, 9, sent(), &settings, &mut |_| true),
                         Err(ErrorCode::INVALID_RECORD_STATE)
                     );
+                    let before = (!has_memory).then(|| format!("{leader:?}"));
                     if leader.acknowledge(now_ms, owner, sent(), &settings, &mut |_| has_memory).is_err() {
-                        assert!(!has_memory);
+                        assert_eq!(Some(format!("{leader:?}")), before, "a refusal has changed the records");
                         continue;
                     }
                     for (offset, &kind) in offsets.zip(&kinds) {
@@ -216,6 +218,32 @@ fn a_full_coordinator_refuses_new_keys_and_lets_existing_ones_advance() {
         .unwrap();
     coordinator.call(1, StateCommand::Delete, false).unwrap();
     coordinator.call(100, StateCommand::Initialize(0, 0), false).unwrap();
+}
+
+#[test]
+fn a_command_that_lacks_memory_changes_no_state() {
+    let (mut rng, memory, mut refusals) = (weir_testkit::rng(), Arc::new(ScarceMemory::new()), [0; 2]);
+    let mut coordinator = Coordinator::new(Usage::with_memory(memory.clone()));
+    for _ in 0..1_000 {
+        let (partition, offset) = (rng.i32(0..4), rng.i64(0..100));
+        let batch =
+            StateBatch { first_offset: offset, last_offset: offset, delivery_state: 2, delivery_count: 1 };
+        let command = match rng.u8(..10) {
+            0 => StateCommand::Delete,
+            1..4 => StateCommand::Initialize(0, 0),
+            4 => StateCommand::Read(0),
+            _ => StateCommand::Write(ShareState { batches: vec![batch], ..Default::default() }),
+        };
+        let before = format!("{:?}", coordinator.shard);
+        let effects = memory
+            .granting(rng.usize(..2), || coordinator.shard.handle(0, Token(0), &key(partition), &command));
+        if effects.lacked_memory {
+            assert_eq!((format!("{:?}", coordinator.shard), effects.appends.len()), (before, 0));
+            refusals[usize::from(matches!(command, StateCommand::Write(_)))] += 1;
+        }
+        coordinator.apply_effects(effects, false);
+    }
+    weir_testkit::assert_on_fixed_seeds!(!refusals.contains(&0), "{refusals:?}");
 }
 
 #[test]

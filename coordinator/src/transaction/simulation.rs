@@ -1,6 +1,8 @@
-//! Competing producers against one shard, with delayed and failed appends, lost responses, crashes and power failures.
+//! Competing producers against one shard, with delayed and failed appends, lost responses, a lack of memory, crashes and
+//! power failures.
 //!
-//! No transaction may stay open. Without power failures, every transaction is also atomic and ends as reported to its producer.
+//! A request that is refused changes nothing, and no transaction may stay open.
+//! Without power failures, every transaction is also atomic and ends as reported to its producer.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -8,6 +10,7 @@ use std::sync::Arc;
 use weir_protocol::messages::ErrorCode;
 
 use super::*;
+use crate::scarce_memory::ScarceMemory;
 use crate::{Append, AppendError, CoordinatorRecord, Token, Usage};
 
 const PARTITIONS: usize = 3;
@@ -57,6 +60,8 @@ struct World {
     random: fastrand::Rng,
     counter: u64,
     now_ms: i64,
+    memory: Arc<ScarceMemory>,
+    refusals: usize,
     usage: Arc<Usage>,
     shard: TransactionShard,
     state_log: Vec<CoordinatorRecord>,
@@ -129,7 +134,13 @@ impl World {
         };
         let token = Token(self.fresh());
         self.clients[who].waiting = Some(token);
-        let effects = self.shard.handle(self.now_ms, token, id, command, Some(token.0 as i64));
+        let before = (self.below(8) == 0).then(|| format!("{:?}", self.shard));
+        let handle = || self.shard.handle(self.now_ms, token, id, command, Some(token.0 as i64));
+        let effects = self.memory.granting(usize::from(before.is_none()), handle);
+        if let (Some(before), [(_, TransactionReply::Refused(code))]) = (before, &effects.replies[..]) {
+            assert_eq!((format!("{:?}", self.shard), effects.appends.len()), (before, 0), "{code:?}");
+            self.refusals += usize::from(*code == ErrorCode::COORDINATOR_NOT_AVAILABLE);
+        }
         self.absorb(effects);
     }
 
@@ -202,15 +213,18 @@ impl World {
     }
 }
 
-/// Runs one simulation with this seed, and returns how many records were committed.
-fn simulate(seed: u64) -> usize {
+/// Runs one simulation with this seed, and returns how many records were committed and how many requests lacked memory.
+fn simulate(seed: u64) -> (usize, usize) {
     let (bumps_epoch, loses_power) = (seed & 1 == 0, seed & 2 == 0);
-    let usage = Arc::new(Usage::default());
+    let memory = Arc::new(ScarceMemory::new());
+    let usage = Arc::new(Usage::with_memory(memory.clone()));
     let mut world = World {
         random: fastrand::Rng::with_seed(seed),
         counter: 0,
         now_ms: 0,
         shard: TransactionShard::new(Arc::default(), Arc::clone(&usage)),
+        memory,
+        refusals: 0,
         usage,
         state_log: Vec::new(),
         appends: VecDeque::new(),
@@ -242,11 +256,12 @@ fn simulate(seed: u64) -> usize {
             committed += usize::from(commit);
         }
     }
-    committed
+    (committed, world.refusals)
 }
 
 #[test]
 fn transactions_are_atomic_and_never_hang() {
-    let total: usize = weir_testkit::seeds(200).map(simulate).sum();
-    weir_testkit::assert_on_fixed_seeds!(total > 500, "{total}");
+    let runs = weir_testkit::seeds(200).map(simulate);
+    let (committed, refusals) = runs.fold((0, 0), |sum, run| (sum.0 + run.0, sum.1 + run.1));
+    weir_testkit::assert_on_fixed_seeds!(committed > 500 && refusals > 500, "{committed}, {refusals}");
 }

@@ -188,7 +188,7 @@ fn the_batch_size_divides_acquired_records_but_withholds_none() {
     }
 }
 
-fn streams_join(member: u8) -> StreamsGroupHeartbeatRequest {
+pub(crate) fn streams_join(member: u8) -> StreamsGroupHeartbeatRequest {
     let state_changelog_topics = vec![StreamsTopicInfo { name: "t".into(), ..Default::default() }];
     let subtopologies = vec![StreamsSubtopology {
         source_topics: vec!["t".into()],

@@ -14,6 +14,7 @@ use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k08_offset_commit::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetCommitResponseTopic,
 };
+use weir_protocol::wire::Uuid;
 
 use self::topics::SplitCommit;
 use crate::api::error::ConnectionError;
@@ -33,9 +34,9 @@ const OFFSET_BYTES: usize = 512;
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let mut asked = request.decode(OffsetCommitRequest::decode)?;
     request.lease_more(work_bytes(&request, &asked)).await?;
-    let SplitCommit { refused, mut accepted, offsets } = topics::split(&request, &mut asked);
+    let SplitCommit { refused, mut accepted, offsets, topic_ids } = topics::split(&request, &mut asked);
     if !offsets.is_empty() {
-        match commit(&mut request, &mut asked, offsets).await {
+        match commit(&mut request, &mut asked, offsets, &topic_ids).await {
             Ok(results) => set_results(&request, &asked, &mut accepted, results),
             Err(error) => error_codes(&mut accepted).for_each(|code| *code = error),
         }
@@ -50,6 +51,7 @@ async fn commit(
     request: &mut Request,
     asked: &mut OffsetCommitRequest,
     offsets: Vec<OffsetCommitTopic>,
+    topic_ids: &[Uuid],
 ) -> Result<Vec<OffsetTopicReply>, ErrorCode> {
     let slot = request.broker.coordinators.groups.home(&asked.group_id)?;
     if is_too_old(request, &slot, asked) {
@@ -64,7 +66,7 @@ async fn commit(
         retention_time_ms: if request.version <= LAST_WITH_RETENTION { asked.retention_time_ms } else { -1 },
         topics: offsets,
     });
-    match request.coordinate(&slot, command).await? {
+    match request.coordinate_resolved(&slot, command, topic_ids).await? {
         GroupReply::OffsetCommit(results) => Ok(results),
         _ => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
     }

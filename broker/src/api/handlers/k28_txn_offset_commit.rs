@@ -8,6 +8,7 @@ use weir_protocol::messages::k28_txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition,
     TxnOffsetCommitResponseTopic,
 };
+use weir_protocol::wire::Uuid;
 
 use super::k08_offset_commit::stale_code;
 use crate::api::error::ConnectionError;
@@ -72,12 +73,12 @@ fn work_bytes(request: &Request, asked: &TxnOffsetCommitRequest) -> usize {
     count * OFFSET_BYTES + ids_bytes + request.broker.coordinators.groups.records_bytes(names_bytes)
 }
 
-/// Returns a response with the errors of denied and unknown partitions, and the remaining offsets to commit, in the same
-/// order.
+/// Returns a response with the errors of denied and unknown partitions, and the remaining offsets to commit with their
+/// topic ids, in the same order.
 fn resolve(
     request: &Request,
     asked: &mut TxnOffsetCommitRequest,
-) -> (TxnOffsetCommitResponse, Vec<OffsetCommitTopic>) {
+) -> (TxnOffsetCommitResponse, Vec<(OffsetCommitTopic, Uuid)>) {
     let (image, access) = (request.broker.image(), request.access());
     let permitted = access
         .check(Operation::Write, Resource::TransactionalId(&asked.transactional_id))
@@ -114,7 +115,7 @@ fn resolve(
             }));
         }
         if let (Ok(known), false) = (known, partitions.is_empty()) {
-            accepted.push(OffsetCommitTopic { topic: known.name().to_string(), partitions });
+            accepted.push((OffsetCommitTopic { topic: known.name().to_string(), partitions }, known.id()));
         }
         let (name, topic_id) = (topic.name, topic.topic_id);
         response.topics.push(TxnOffsetCommitResponseTopic {
@@ -130,7 +131,7 @@ fn resolve(
 async fn commit(
     request: &Request,
     asked: &TxnOffsetCommitRequest,
-    topics: Vec<OffsetCommitTopic>,
+    topics: Vec<(OffsetCommitTopic, Uuid)>,
 ) -> Result<GroupReply, ErrorCode> {
     let broker = &request.broker;
     let slot = broker.coordinators.groups.home(&asked.group_id)?;
@@ -148,6 +149,7 @@ async fn commit(
         ErrorCode::CONCURRENT_TRANSACTIONS if !bumps_epoch => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
         code => code,
     })?;
+    let (topics, topic_ids): (_, Vec<_>) = topics.into_iter().unzip();
     let commit = OffsetCommit {
         api_version: COMMIT_VERSION,
         group_id: asked.group_id.clone(),
@@ -157,7 +159,7 @@ async fn commit(
         retention_time_ms: -1,
         topics,
     };
-    broker.coordinators.groups.commit_in_transaction(&slot, producer, guard, commit).await
+    broker.coordinators.groups.commit_in_transaction(&slot, producer, guard, (commit, &topic_ids)).await
 }
 
 fn for_version(code: ErrorCode, version: i16) -> ErrorCode {

@@ -112,6 +112,11 @@ async fn respond(
         }
     }
     drop(image);
+    // A join or a leave that is refused because it cannot wait must not have changed its group. Other heartbeats keep their
+    // member's session alive even then.
+    if heartbeat.request.member_epoch <= 0 && !request.may_wait_for_peers() {
+        return Ok(Err((ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, None)));
+    }
 
     let group_id = heartbeat.request.group_id.clone();
     let mut outcome = None;

@@ -15,6 +15,7 @@ use weir_coordinator::{
 };
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::records::{BatchHeader, ControlRecordType, HEADER_SIZE_BYTES};
+use weir_protocol::wire::Uuid;
 
 pub(crate) use self::consumer::Consumers;
 use super::charge::StateCharge;
@@ -201,8 +202,26 @@ impl Groups {
 
     /// Runs a command on a group coordinator shard and returns its response, or a handle to wait for it. The memory of a
     /// waiting request ([`weir_coordinator::WAITING_REQUEST_BYTES`]) is included in what is charged for each member.
-    pub(crate) fn submit<'a>(&'a self, slot: &'a Slot, command: Command) -> Submitted<'a, GroupCoordinator> {
-        self.submit_with(slot, |shard, now_ms, token| shard.handle(now_ms, token, command))
+    pub(crate) fn submit<'a>(
+        &'a self,
+        slot: &'a Slot,
+        command: Command,
+        topic_ids: &[Uuid],
+    ) -> Submitted<'a, GroupCoordinator> {
+        self.submit_with(slot, |shard, now_ms, token| {
+            shard.handle_resolved(now_ms, token, command, topic_ids)
+        })
+    }
+
+    /// Whether the command, if accepted, changes its group and then waits for the log or for other members.
+    pub(crate) fn waits_for_its_change(&self, slot: &Slot, command: &Command) -> bool {
+        match command {
+            Command::Heartbeat(_) => false,
+            Command::LeaveGroup(it) => {
+                self.look(slot, |shard| shard.find_consumer_group(&it.group_id).is_some())
+            }
+            _ => true,
+        }
     }
 
     /// Runs a request on a group coordinator shard like [`Groups::submit`], but takes a closure instead of a [`Command`].

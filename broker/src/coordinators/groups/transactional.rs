@@ -3,6 +3,7 @@
 use weir_coordinator::transaction::{Marker, Producer};
 use weir_coordinator::{GroupError, OffsetCommit, Reply};
 use weir_protocol::messages::ErrorCode;
+use weir_protocol::wire::Uuid;
 
 use super::{Groups, Slot};
 use crate::coordinators::errors::group_code;
@@ -17,11 +18,11 @@ impl Groups {
         slot: &Slot,
         producer: Producer,
         guard: VerificationGuard,
-        commit: OffsetCommit,
+        commit: (OffsetCommit, &[Uuid]),
     ) -> Result<Reply, ErrorCode> {
         let submitted =
             self.request(slot, BatchKind::Transactional(producer, guard), |shard, now_ms, token| {
-                shard.commit_in_transaction(now_ms, token, producer.id, commit)
+                shard.commit_resolved_in_transaction(now_ms, token, producer.id, commit)
             });
         response(submitted).await
     }

@@ -76,13 +76,8 @@ impl Turn<'_> {
             return None;
         }
         let response = match command {
-            Command::JoinGroup(request) if consumer.member_count() == 0 => {
-                if request.member_id.is_empty() {
-                    consumer.dissolve();
-                    self.replace_with_classic(group);
-                }
-                return Some(Command::JoinGroup(request));
-            }
+            // The classic protocol's handler converts an empty group, once it has accepted the member.
+            Command::JoinGroup(_) if consumer.member_count() == 0 => return Some(command),
             Command::JoinGroup(request) => {
                 let joined = self.join_consumer_group(group, request, &context);
                 Reply::JoinGroup(joined.unwrap_or_else(|error| JoinGroupReply::refused("", error)))

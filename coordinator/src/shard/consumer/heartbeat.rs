@@ -116,10 +116,12 @@ impl<'a> Turn<'a> {
             }
             return Err(error.into());
         }
-        let _for_upgrade = match group.consumer.is_none() && request.member_epoch == JOIN_EPOCH {
-            true => Some(self.upgrade(group, &context)?),
-            false => None,
-        };
+        if group.consumer.is_none() && request.member_epoch == JOIN_EPOCH {
+            let (mut consumer, _for_upgrade) = self.draft_upgrade(group, &context)?;
+            let reply = self.member_heartbeat(&mut consumer, heartbeat, &context)?;
+            self.upgrade(group, consumer);
+            return Ok(reply);
+        }
         let consumer =
             group.consumer.as_mut().ok_or_else(|| ConsumerError::not_a_consumer_group(&request.group_id))?;
         if request.member_epoch >= JOIN_EPOCH {

@@ -82,13 +82,13 @@ pub(super) fn common_protocol<'a>(
 }
 
 impl<'a> Turn<'a> {
-    /// Converts a new, empty or classic group into a consumer group. The result holds the memory for the
+    /// Builds the consumer group that a new, empty or classic group would become. The result holds the memory for the
     /// conversion until the group's usage is updated.
-    pub(super) fn upgrade(
+    pub(super) fn draft_upgrade(
         &mut self,
-        group: &mut Group,
+        group: &Group,
         context: &Context<'_>,
-    ) -> Result<Vec<Scratch<'a>>, ConsumerError> {
+    ) -> Result<(ConsumerGroup, Vec<Scratch<'a>>), ConsumerError> {
         let group_id = Arc::clone(&group.id);
         let refuse = |why: &str| {
             ConsumerError::not_found(format!(
@@ -106,6 +106,9 @@ impl<'a> Turn<'a> {
         let epoch = if has_members { group.generation.max(FIRST_EPOCH) } else { FIRST_EPOCH };
         let mut held = vec![self.scratch(&group_id, ConsumerGroup::CHARGE_BYTES)?];
         let mut consumer = ConsumerGroup::new(Arc::clone(&group_id), epoch);
+        if group.has_records {
+            consumer.roster.journal.push(records::group_tombstone(&group_id)?);
+        }
         consumer.create();
         for classic in group.members() {
             let embedded_bytes = classic.protocols.iter().map(|it| it.metadata.len()).max().unwrap_or(0);
@@ -119,6 +122,11 @@ impl<'a> Turn<'a> {
             held.push(self.scratch(&group_id, member.charge_bytes(&group_id) + 2 * record_bytes)?);
             consumer.add_member(member);
         }
+        Ok((consumer, held))
+    }
+
+    /// Replaces the group with its draft, once that has accepted the joining member.
+    pub(super) fn upgrade(&mut self, group: &mut Group, consumer: ConsumerGroup) {
         for id in group.member_ids() {
             self.release_join(
                 group,
@@ -127,16 +135,18 @@ impl<'a> Turn<'a> {
             );
             self.release_sync(group, &id, SyncGroupReply::refused(GroupError::RebalanceInProgress));
         }
-        let tombstone = group.has_records.then(|| records::group_tombstone(&group_id)).transpose()?;
-        queue_records(group, tombstone);
         group.become_simple(self.wall_ms());
         group.consumer = Some(Box::new(consumer));
-        Ok(held)
     }
 
-    /// Replaces a dissolved consumer or streams group with an empty classic group. That has a protocol type and a record, so the
-    /// retention of its offsets starts now, even if no member completes its join.
+    /// Replaces an empty consumer or streams group with an empty classic group. That has a protocol type and a record, so the
+    /// retention of its offsets starts now, even if no member completes its join. A classic group stays as it is.
     pub(in crate::shard) fn replace_with_classic(&mut self, group: &mut Group) {
+        match (&mut group.consumer, &group.typed) {
+            (Some(consumer), _) => consumer.dissolve(),
+            (_, Some(typed)) => group.outbox.get_or_insert_default().extend(typed.tombstones().into()),
+            (None, None) => return,
+        }
         queue_records(group, None);
         group.restore(0, Some(PROTOCOL_TYPE.into()), None, Some(self.wall_ms()), false);
         let record = self.group_record(group, 0, |it| Arc::clone(&it.assignment));

@@ -51,7 +51,7 @@ impl<'a> Turn<'a> {
     /// Computes a new target assignment if one is needed and due. While memory is short, members keep the old one.
     ///
     /// # Errors
-    /// A member's assignment would not fit in a record.
+    /// A member's assignment would not fit in a record, and the request has changed nothing.
     pub(super) fn update_target(
         &mut self,
         consumer: &mut ConsumerGroup,
@@ -68,7 +68,7 @@ impl<'a> Turn<'a> {
             Ok(false) => Ok(()),
             result => {
                 consumer.roster.next_assignment_ms = self.after(context.settings.assignment_interval_ms);
-                result.map(drop).or_else(|error| if error.is_retriable() { Ok(()) } else { Err(error) })
+                result.map(drop).or_else(|error| consumer.roster.postpone_or_refuse(error))
             }
         }
     }

@@ -84,7 +84,8 @@ impl Shard {
         Ok(true)
     }
 
-    /// Refuses a classic member of a share or streams group, unless it joins an empty streams group, which it replaces.
+    /// Refuses a classic member of a share or streams group, unless it joins an empty streams group. The classic protocol's
+    /// handler then converts that group.
     pub(super) fn route_typed(
         &mut self,
         now_ms: i64,
@@ -100,7 +101,7 @@ impl Shard {
             _ => return Some(command),
         };
         let (groups, mut turn) = self.turn(now_ms, effects);
-        let Some(group) = groups.get_mut(group_id.as_str()) else { return Some(command) };
+        let Some(group) = groups.get(group_id.as_str()) else { return Some(command) };
         let Some(typed) = &group.typed else { return Some(command) };
         let allowed = match &command {
             Command::JoinGroup(request) if typed.kind() == Kind::Streams && typed.member_count() == 0 => {
@@ -112,15 +113,9 @@ impl Shard {
             }
             _ => Err(error),
         };
-        if let Err(error) = allowed {
-            turn.respond_now(token, refusal(command, error));
-            return None;
-        }
-        group.outbox.get_or_insert_default().extend(typed.tombstones().into());
-        turn.replace_with_classic(group);
-        let id = Arc::clone(&group.id);
-        self.settle(&id);
-        Some(command)
+        let Err(error) = allowed else { return Some(command) };
+        turn.respond_now(token, refusal(command, error));
+        None
     }
 
     /// Runs a request against a share or streams group. `token` gets a [`Reply::Heartbeat`] once the log has every record
@@ -267,7 +262,9 @@ impl Turn<'_> {
             // Allow three times the size of the target assignment for a member's current-assignment record, which also holds
             // epochs and revoked tasks.
             let record_bytes = 32 + roster.id.len() + id.len() + 3 * target.record_bytes();
-            self.check_record_size(record_bytes)?;
+            if let Err(error) = self.check_record_size(record_bytes) {
+                return roster.postpone_or_refuse(error);
+            }
             more_bytes += 2
                 * (record_charge_bytes(record_bytes)
                     + target.charge_bytes().saturating_sub(member.target.charge_bytes()));

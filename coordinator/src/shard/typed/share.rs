@@ -10,7 +10,7 @@ use weir_protocol::messages::ShareGroupHeartbeatRequest;
 use weir_protocol::wire::Uuid;
 
 use super::{RequestTarget, WAITING_INTERVAL_MS, check_rules, fenced, is_blank};
-use crate::command::{Effects, Token};
+use crate::command::{CoordinatorRecord, Effects, Token};
 use crate::consumer_group::heartbeat::{JOIN_EPOCH, LEAVE_EPOCH};
 use crate::consumer_group::member::TopicNames;
 use crate::consumer_group::{Assignment, ConsumerError, ConsumerHeartbeatReply, TopicCatalog};
@@ -24,6 +24,8 @@ use crate::typed_group::{ClientInfo, Kind, ShareSettings, StateChange, TypedGrou
 const MAX_INITIALIZING: usize = 1_000;
 
 type Outcome<R> = (Result<R, ConsumerError>, Effects);
+/// A group's next set of partitions with share state, and its record. It is `None` if the set stays the same.
+type EditedPartitions = Option<(StatePartitions, CoordinatorRecord)>;
 
 /// The context in which one request reads and changes its share group.
 struct ShareTurn<'a, 'b> {
@@ -88,8 +90,7 @@ impl Shard {
     ) -> Outcome<StateChange> {
         self.change_share((now_ms, token), admin_target(group_id, true), |mut share| {
             share.check_idle()?;
-            share.group.bump_epoch();
-            Ok(share.begin_initialization(partitions, |_, _| {})?)
+            Ok(share.begin_initialization(partitions, true, |_, _| {})?)
         })
     }
 
@@ -274,15 +275,10 @@ impl ShareTurn<'_, '_> {
         let known = &self.group.partitions;
         let missing = self.group.subscribed_partitions(self.topics).filter(|it| !known.initialized.has(it));
         let missing: Assignment = missing.take(MAX_INITIALIZING).collect();
-        if missing.iter().any(|it| known.initializing.has(it)) {
-            // Bump the group epoch to fence the earlier attempt to initialize share state, which could otherwise reset a
-            // partition that is in use by then.
-            self.group.bump_epoch();
-        }
-        let topics = self.topics;
-        match self.begin_initialization(missing, |it, missing| it.count_new_topics(missing, topics)) {
-            Err(error) if error.is_retriable() => Ok(None),
-            Err(error) => Err(error),
+        // Fence an earlier attempt to initialize share state, which could otherwise reset a partition that is in use by then.
+        let (fences, topics) = (missing.iter().any(|it| known.initializing.has(it)), self.topics);
+        match self.begin_initialization(missing, fences, |it, missing| it.count_new_topics(missing, topics)) {
+            Err(error) => self.group.roster.postpone_or_refuse(error).map(|()| None),
             Ok(change) => Ok(Some(StateChange {
                 added: self.group.partitions.added_among(&change.partitions),
                 ..change
@@ -301,19 +297,24 @@ impl ShareTurn<'_, '_> {
     }
 
     /// Records that the share state of `partitions` is being initialized. Changes made by the callback `prepare` are written
-    /// in the same record.
+    /// in the same record. If it `fences`, the group gets a new epoch first.
     fn begin_initialization(
         &mut self,
         partitions: Assignment,
+        fences: bool,
         prepare: impl FnOnce(&mut StatePartitions, &Assignment),
     ) -> Result<StateChange, GroupError> {
-        self.edit_partitions(|it| {
+        let edited = self.admit_partitions(|it| {
             prepare(it, &partitions);
             it.initializing = it.initializing.iter().chain(partitions.iter()).copied().collect();
             for (id, _) in partitions.by_topic() {
                 it.deleting.remove(&id);
             }
         })?;
+        if fences {
+            self.group.bump_epoch();
+        }
+        self.store_partitions(edited);
         Ok(self.begin(partitions))
     }
 
@@ -322,21 +323,33 @@ impl ShareTurn<'_, '_> {
         StateChange { state_epoch: self.group.roster.epoch, partitions, added: Assignment::default() }
     }
 
-    /// Edits the group's set of partitions with share state. Also forgets deleted topics, whose state the
-    /// share coordinator removes by itself. Only growth can be refused.
     fn edit_partitions(&mut self, edit: impl FnOnce(&mut StatePartitions)) -> Result<(), GroupError> {
+        self.admit_partitions(edit).map(|edited| self.store_partitions(edited))
+    }
+
+    fn store_partitions(&mut self, edited: EditedPartitions) {
+        if let Some((partitions, record)) = edited {
+            self.group.set_partitions(partitions, record);
+        }
+    }
+
+    /// Edits a copy of the group's set of partitions with share state. Also forgets deleted topics, whose state the
+    /// share coordinator removes by itself. Only growth can be refused.
+    fn admit_partitions(
+        &mut self,
+        edit: impl FnOnce(&mut StatePartitions),
+    ) -> Result<EditedPartitions, GroupError> {
         let (id, before) = (&self.group.roster.id, &self.group.partitions);
         let mut partitions = before.clone();
         edit(&mut partitions);
         partitions.retain_topics(|id| self.topics.name_of(id).is_some());
         if partitions == *before {
-            return Ok(());
+            return Ok(None);
         } else if partitions.initializing.len() > before.initializing.len() {
             self.turn.admit_bytes(id, partitions.record_charge_bytes())?;
         }
         let record = partitions.record(id, self.topics);
         self.turn.check_record_size(record.size_bytes())?;
-        self.group.set_partitions(partitions, record);
-        Ok(())
+        Ok(Some((partitions, record)))
     }
 }

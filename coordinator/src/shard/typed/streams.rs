@@ -224,8 +224,8 @@ impl Heartbeat<'_, '_> {
             self.group.set_topology(topology);
         }
         let needs_assignment = self.update_member(&known_id, metadata);
-        self.note_shutdown();
         self.update_target(needs_assignment)?;
+        self.note_shutdown();
         let has_changed = self.reconcile(reported.as_ref())?;
         // After an error the member sends all fields again, which shows whether it has missed its last assignment.
         let sends_tasks = has_changed

@@ -1,6 +1,6 @@
 //! Consumer groups (KIP-848): scenarios, and a seeded simulation with members of both protocols.
 
-mod offsets;
+pub(crate) mod offsets;
 mod scenarios;
 mod simulation;
-mod world;
+pub(crate) mod world;

@@ -1,13 +1,14 @@
 //! Offsets in a shard that knows the cluster's topics: their topic ids, and their retention in consumer groups.
 
 use weir_coordinator::*;
+use weir_protocol::messages::ConsumerGroupHeartbeatRequest;
 use weir_protocol::wire::Uuid;
 
 use super::world::*;
 
 const DAY_MS: i32 = 24 * 3_600_000;
 
-fn request(partition: i32) -> OffsetCommit {
+pub(crate) fn request(partition: i32) -> OffsetCommit {
     let partitions = vec![OffsetCommitPartition { partition, offset: 7, leader_epoch: -1, metadata: None }];
     OffsetCommit {
         api_version: 9,
@@ -96,6 +97,48 @@ fn an_open_transaction_commits_no_offset_of_an_earlier_topic() {
     run(&mut world, |shard, now_ms| shard.retain_topics(now_ms, |_| true));
     run(&mut world, |shard, _| shard.end_transaction(Token(102), 7, true));
     assert_eq!(stored(&world), [1]);
+}
+
+#[test]
+fn a_commit_that_was_accepted_for_an_earlier_topic_does_not_reach_its_successor() {
+    for (is_transactional, is_recreated) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut world = World::new(settings());
+        let earlier = world.set_topic("t", 4);
+        world.set_topic("t", 0);
+        let current = is_recreated.then(|| world.set_topic("t", 4));
+        for (partition, id) in [(0, earlier)].into_iter().chain(current.map(|id| (1, id))) {
+            let (token, commit) = (world.token(), request(partition));
+            run(&mut world, |shard, now_ms| match is_transactional {
+                true => shard.commit_resolved_in_transaction(now_ms, token, 7, (commit, &[id])),
+                false => shard.handle_resolved(now_ms, token, Command::OffsetCommit(commit), &[id]),
+            });
+            let result = OffsetTopicReply { topic: "t".to_owned(), partitions: vec![(partition, None)] };
+            assert_eq!(world.replies[&token], Reply::OffsetCommit(vec![result]));
+        }
+        run(&mut world, |shard, _| shard.end_transaction(Token(100), 7, true));
+        assert_eq!(stored(&world), Vec::from_iter(current.map(|_| 1)));
+    }
+}
+
+#[test]
+fn a_refused_join_with_the_consumer_protocol_does_not_shorten_the_retention() {
+    let mut world = World::with(settings(), 1_000_000, Limits { members: 1, ..Limits::default() });
+    world.set_topic("t", 4);
+    commit(&mut world, 0);
+    world.now_ms += i64::from(8 * DAY_MS);
+    let Reply::JoinGroup(joined) = world.call(join("", None, &[])) else { unreachable!() };
+    let leaving =
+        LeavingMember { member_id: joined.member_id.to_string(), group_instance_id: None, reason: None };
+    world.call(Command::LeaveGroup(LeaveGroup { group_id: GROUP.to_owned(), members: vec![leaving] }));
+    world
+        .heartbeat(ConsumerGroupHeartbeatRequest { group_id: "other".to_owned(), ..beat("a", 0, &[]) })
+        .unwrap();
+    assert!(world.heartbeat(beat("b", 0, &[])).is_err());
+    for (days, expected) in [(6, 1), (2, 0)] {
+        world.advance(days * DAY_MS);
+        world.write_all();
+        assert_eq!(stored(&world).len(), expected, "{days} more days");
+    }
 }
 
 #[test]

@@ -261,6 +261,16 @@ fn every_limit_refuses_growth_and_spares_the_members() {
 }
 
 #[test]
+fn a_member_whose_assignment_exceeds_a_record_learns_that_from_its_second_heartbeat() {
+    let mut world = World::with(settings(), 2_000, Limits::default());
+    world.set_topic("t", 300);
+    let (epoch, owned) = step(&mut world, beat("a", 0, &[]));
+    assert!(owned.is_empty());
+    let refused = world.heartbeat(beat("a", epoch, &[]));
+    assert!(matches!(refused, Err(ConsumerError::Group(GroupError::MessageTooLarge { .. }))), "{refused:?}");
+}
+
+#[test]
 fn an_expression_keeps_its_topics_while_more_do_not_fit_in_memory() {
     let mut world = World::with(settings(), 1_000_000, Limits { state_bytes: 30_000, ..Limits::default() });
     world.set_topic("t", 4);

@@ -58,6 +58,8 @@ pub(crate) struct World {
     pub(crate) appends: VecDeque<Append>,
     pub(crate) replies: HashMap<Token, Reply>,
     pub(crate) notices: Vec<Notice>,
+    /// It applies from the next restart on.
+    pub(crate) memory: Option<Arc<dyn GroupMemory>>,
     config: Arc<GroupConfig>,
     limits: Arc<Limits>,
     environment: Arc<Environment>,
@@ -90,6 +92,7 @@ impl World {
             appends: VecDeque::new(),
             replies: HashMap::new(),
             notices: Vec::new(),
+            memory: None,
             config: Arc::new(config),
             limits: Arc::new(limits),
             environment: Arc::new(Environment(settings, Mutex::default())),
@@ -115,7 +118,8 @@ impl World {
     }
 
     pub(crate) fn replayed(&self, log: &[CoordinatorRecord]) -> (Shard, Effects) {
-        let shard = Shard::new(self.config.clone(), self.limits.clone(), Arc::default());
+        let usage = self.memory.clone().map(Usage::with_memory).unwrap_or_default();
+        let shard = Shard::new(self.config.clone(), self.limits.clone(), Arc::new(usage));
         let mut shard = shard.with_consumer_groups(self.environment.clone());
         for record in log {
             assert_eq!(shard.replay(&record.key, record.value.as_deref()), Ok(Replayed::Applied));
@@ -180,7 +184,7 @@ impl World {
         self.absorb(effects);
     }
 
-    fn token(&mut self) -> Token {
+    pub(crate) fn token(&mut self) -> Token {
         self.tokens += 1;
         Token(self.tokens)
     }

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
+use smallvec::SmallVec;
 use weir_coordinator::{OffsetCommitPartition, OffsetCommitTopic};
 use weir_metadata::acl::{Operation, Resource};
 use weir_metadata::image::{MetadataImage, TopicImage};
@@ -10,6 +11,7 @@ use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k08_offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
+use weir_protocol::wire::Uuid;
 
 use crate::api::request::Request;
 use crate::security::authorizer::Access;
@@ -24,6 +26,8 @@ pub(super) struct SplitCommit {
     pub(super) accepted: Vec<OffsetCommitResponseTopic>,
     /// The offsets for the coordinator, in the order of `accepted`.
     pub(super) offsets: Vec<OffsetCommitTopic>,
+    /// The id of each topic in `offsets`.
+    pub(super) topic_ids: SmallVec<[Uuid; 4]>,
 }
 
 /// Takes the topics out of `asked`, and checks them against the ACLs and the metadata.
@@ -35,6 +39,7 @@ pub(super) fn split(request: &Request, asked: &mut OffsetCommitRequest) -> Split
         refused: Vec::new(),
         accepted: Vec::with_capacity(count),
         offsets: Vec::with_capacity(count),
+        topic_ids: SmallVec::with_capacity(count),
     };
     for topic in std::mem::take(&mut asked.topics) {
         let found = group_access.and_then(|()| find_readable(&image, &access, &topic, request.version));
@@ -101,6 +106,7 @@ impl SplitCommit {
         {
             self.accepted.push(results(accepted));
             self.offsets.push(OffsetCommitTopic { topic: found.name().to_string(), partitions: offsets });
+            self.topic_ids.push(found.id());
         }
     }
 }
