@@ -136,6 +136,14 @@ def pytest_runtest_makereport(item):
     return report
 
 
+def pytest_runtest_logreport(report: pytest.TestReport) -> None:
+    """Adds a line to the list of failures that `cargo xtask test` prints. Only the controller also learns of a worker's crash."""
+    if report.failed and (path := os.environ.get("WEIR_FAILURES_FILE")) and "PYTEST_XDIST_WORKER" not in os.environ:
+        reason = report.longrepr.reprcrash.message if getattr(report.longrepr, "reprcrash", None) else report.longreprtext
+        with open(path, "a") as file:
+            print(report.nodeid.partition("@")[0], " ".join(reason.split()), sep="\t", file=file)
+
+
 def log_tails(directory):
     """The ends of the logs that were written last. Segments are *.log too, but their names are numbers."""
     logs = [log for pattern in ("*.log", "*/*.log", "*/*/*.log") for log in directory.glob(pattern)

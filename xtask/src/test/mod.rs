@@ -1,12 +1,14 @@
 //! `cargo xtask test`: the Rust tests, then the process tests under pytest.
 
 mod binaries;
+mod failure;
 mod rust;
 mod targets;
 
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
+use self::failure::Failure;
 use crate::prerequisites::{self, BUILD, PROCESS_TESTS, RUST_TESTS};
 use crate::{cargo, generate};
 
@@ -51,12 +53,33 @@ impl<'a> Options<'a> {
         }
         Some(options)
     }
+
+    /// The inverse of [`Options::parse`].
+    fn arguments(&self) -> String {
+        let crates =
+            self.package.map(|name| format!("-p {name}")).or(self.rust_only.then(|| "--rust".into()));
+        let selection = match self.selection {
+            Selection::Quick => None,
+            Selection::All => Some("--all"),
+            Selection::Rest => Some("--rest"),
+        };
+        Vec::from_iter([crates.as_deref(), selection, self.word].into_iter().flatten()).join(" ")
+    }
 }
 
-/// Runs some of the tests, adds a line for each test that it skips, and returns whether any matched.
-type Step = fn(Options<'_>, &mut Vec<String>) -> Result<bool, String>;
+/// The tests that have not passed.
+#[derive(Debug, Default)]
+struct Findings {
+    /// A line for each test that was skipped.
+    skipped: Vec<String>,
+    failures: Vec<Failure>,
+}
 
-/// Runs every step, also after a failed one, and prints a summary.
+/// Runs some of the tests, and returns whether any matched. An error means that they could not run.
+type Step = fn(Options<'_>, &mut Findings) -> Result<bool, String>;
+
+/// Runs every step, also after a failed one, and prints a summary. The last lines say what has failed, or that
+/// all tests have passed.
 ///
 /// # Errors
 /// If a prerequisite is missing, a step fails, or no test matches.
@@ -67,27 +90,34 @@ pub fn run(options: Options<'_>) -> Result<(), String> {
         cargo::run(pytest().arg("--version").stdout(Stdio::null()))?;
     }
     let has_doc_tests = options.selection != Selection::Quick && options.word.or(options.package).is_none();
-    let mut skipped = Vec::new();
+    let mut findings = Findings::default();
     let steps: [(&str, bool, Step); 3] = [
         ("Rust tests", true, rust::run),
         ("doc tests", has_doc_tests, doc_tests),
         ("process tests", !options.rust_only, process_tests),
     ];
-    let (mut summary, mut failed, mut matched) = (String::new(), false, false);
+    let (mut summary, mut matched) = (String::new(), false);
     for (name, _, step) in steps.into_iter().filter(|(_, is_selected, _)| *is_selected) {
-        let start = Instant::now();
-        let result = step(options, &mut skipped);
-        failed |= result.is_err();
+        let (start, earlier) = (Instant::now(), findings.failures.len());
+        let result = step(options, &mut findings);
         matched |= result == Ok(true);
         let outcome = match result {
-            Ok(true) => "passed".to_owned(),
-            Ok(false) => "none matched".to_owned(),
-            Err(reason) => format!("FAILED: {reason}"),
+            Ok(_) if findings.failures.len() > earlier => "FAILED",
+            Ok(true) => "passed",
+            Ok(false) => "none matched",
+            Err(reason) => {
+                findings.failures.push(Failure {
+                    name: name.to_owned(),
+                    reason,
+                    arguments: options.arguments(),
+                });
+                "FAILED"
+            }
         };
         summary += &format!("{name:<15}{:>5} s  {outcome}\n", start.elapsed().as_secs());
     }
-    if !skipped.is_empty() {
-        eprint!("\nSkipped:\n{}", counted(skipped));
+    if !findings.skipped.is_empty() {
+        eprint!("\nSkipped:\n{}", counted(findings.skipped));
     }
     if options.selection == Selection::Quick {
         eprintln!(
@@ -95,13 +125,13 @@ pub fn run(options: Options<'_>) -> Result<(), String> {
         );
     }
     eprint!("\n{summary}");
-    match (failed, matched) {
-        (true, _) => Err("the tests failed".into()),
-        (_, false) => {
-            Err(format!("no test of this run has `{}` in its name", options.word.unwrap_or_default()))
-        }
-        _ => Ok(()),
+    if !findings.failures.is_empty() {
+        return Err(failure::report(&findings.failures, |name| std::env::var(name).ok()));
+    } else if !matched {
+        return Err(format!("no test of this run has `{}` in its name", options.word.unwrap_or_default()));
     }
+    eprintln!("\nAll tests of this run have passed.");
+    Ok(())
 }
 
 /// Lists each distinct line once, with its count.
@@ -110,7 +140,7 @@ fn counted(mut lines: Vec<String>) -> String {
     lines.chunk_by(PartialEq::eq).map(|equal| format!("{:>5} × {}\n", equal.len(), equal[0])).collect()
 }
 
-fn doc_tests(_: Options<'_>, _: &mut Vec<String>) -> Result<bool, String> {
+fn doc_tests(_: Options<'_>, _: &mut Findings) -> Result<bool, String> {
     cargo::run_matching(cargo::workspace("test").args(["--doc", "--no-fail-fast"]), None)
 }
 
@@ -118,11 +148,15 @@ fn pytest() -> Command {
     cargo::command(generate::root().join("tests/pytest.sh"))
 }
 
-fn process_tests(options: Options<'_>, skipped: &mut Vec<String>) -> Result<bool, String> {
+fn process_tests(options: Options<'_>, findings: &mut Findings) -> Result<bool, String> {
     let weir = crate::run::build()?;
-    let skips = weir.with_file_name(format!("skipped-{}.txt", std::process::id()));
+    let [skips, failures] =
+        ["skipped", "failed"].map(|it| weir.with_file_name(format!("{it}-{}.txt", std::process::id())));
     let mut pytest = pytest();
-    pytest.env("WEIR_SKIPS_FILE", &skips).env("WEIR_PROFILE", cargo::profile());
+    pytest
+        .env("WEIR_SKIPS_FILE", &skips)
+        .env("WEIR_FAILURES_FILE", &failures)
+        .env("WEIR_PROFILE", cargo::profile());
     match options.word {
         Some(word) => pytest.args(["-m", SELF_CONTAINED, "-k", word]),
         None => pytest.args(["-m", &format!("{SELF_CONTAINED} and not slow")]),
@@ -131,10 +165,15 @@ fn process_tests(options: Options<'_>, skipped: &mut Vec<String>) -> Result<bool
         pytest.env("WEIR_BIN", weir);
     }
     let outcome = cargo::run_matching(&mut pytest, options.word.and(Some(PYTEST_NOTHING_MATCHED)));
-    // The file exists only if something was skipped.
-    skipped.extend(std::fs::read_to_string(&skips).unwrap_or_default().lines().map(str::to_owned));
-    let _ = std::fs::remove_file(&skips);
-    outcome
+    // Each file exists only if it has a line.
+    let [skips, failures] = [skips, failures].map(|file| {
+        let text = std::fs::read_to_string(&file).unwrap_or_default();
+        let _ = std::fs::remove_file(&file);
+        text
+    });
+    findings.skipped.extend(skips.lines().map(str::to_owned));
+    findings.failures.extend(failures.lines().map(Failure::of_process_test));
+    if failures.is_empty() { outcome } else { Ok(true) }
 }
 
 #[cfg(test)]
@@ -148,6 +187,7 @@ mod tests {
         assert_eq!(Options::parse(&["fetch", "produce"]), None);
         let one = Options { package: Some("net"), ..all };
         assert_eq!(Options::parse(&["-p", "net", "fetch", "--all"]), Some(one));
+        assert_eq!([all, one].map(|it| it.arguments()), ["--rust --all fetch", "-p net --all fetch"]);
         assert_eq!(Options::parse(&["fetch", "-p"]), None);
         assert_eq!(Options::parse(&["--help"]), None);
     }
@@ -156,6 +196,10 @@ mod tests {
     #[test]
     #[ignore = "`cargo test` omits the process tests: run `cargo xtask test`"]
     fn the_process_tests_pass() {
-        assert_eq!(process_tests(Options::default(), &mut Vec::new()), Ok(true));
+        let mut findings = Findings::default();
+        assert_eq!(
+            (process_tests(Options::default(), &mut findings), findings.failures),
+            (Ok(true), Vec::new())
+        );
     }
 }

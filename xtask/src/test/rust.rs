@@ -11,7 +11,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use super::binaries::{self, Binary};
-use super::{Options, Selection, targets};
+use super::failure::Failure;
+use super::{Findings, Options, Selection, targets};
 use crate::{cargo, generate};
 
 /// More than the cores of a small machine, because many tests wait for a timer or for the disk.
@@ -35,8 +36,8 @@ struct Job<'a> {
     tests: Vec<String>,
 }
 
-/// Builds and runs the selected tests, adds what did not run to `skipped`, and returns whether any test matched.
-pub(super) fn run(options: Options<'_>, skipped: &mut Vec<String>) -> Result<bool, String> {
+/// Builds and runs the selected tests, adds those that did not pass to `findings`, and returns whether any test matched.
+pub(super) fn run(options: Options<'_>, findings: &mut Findings) -> Result<bool, String> {
     let unreadable = |error| format!("cannot read the test sources: {error}");
     let packages = targets::packages(&generate::root()).map_err(unreadable)?;
     let package = options.package.map(|name| targets::named(&packages, name)).transpose()?;
@@ -51,21 +52,24 @@ pub(super) fn run(options: Options<'_>, skipped: &mut Vec<String>) -> Result<boo
         return Ok(false);
     }
     let binaries = binaries::build(package.map(|it| it.name.as_str()), targets)?;
-    let jobs = select(&binaries, options, skipped)?;
+    let jobs = select(&binaries, options, &mut findings.skipped)?;
     if jobs.is_empty() {
         return options.word.map(|_| false).ok_or_else(|| "Cargo has built no test".to_owned());
     }
     let count: usize = jobs.iter().map(|job| job.tests.len()).sum();
     println!("running {count} Rust tests");
-    let mut failed = Vec::new();
+    let mut failed = 0;
     for (job, outcome) in run_all(&jobs, options.selection != Selection::Quick, &cargo::output_directory()?) {
         match outcome {
-            Ok(skips) => skipped.extend(skips),
-            Err(_) => failed.extend(job.tests.iter().map(|test| format!("{} {test}", job.binary.name))),
+            Ok(skips) => findings.skipped.extend(skips),
+            Err(output) => {
+                failed += job.tests.len();
+                findings.failures.push(job.failure(options, &output));
+            }
         }
     }
-    println!("{} passed, {} failed", count - failed.len(), failed.len());
-    if failed.is_empty() { Ok(true) } else { Err(failed.join(", ")) }
+    println!("{} passed, {failed} failed", count - failed);
+    Ok(true)
 }
 
 fn select<'a>(
@@ -132,6 +136,13 @@ impl Job<'_> {
             [test] => format!("{} {test}", self.binary.name),
             _ => self.binary.name.clone(),
         }
+    }
+
+    fn failure(&self, options: Options<'_>, output: &str) -> Failure {
+        let has_failed = |test: &&String| output.contains(&format!("test {test} ... FAILED"));
+        let test = self.tests.iter().find(has_failed).unwrap_or(&self.tests[0]);
+        let arguments = Options { word: Some(test), rust_only: true, ..options }.arguments();
+        Failure::of_rust_test(format!("{} {test}", self.binary.name), output, arguments)
     }
 
     fn is_long(&self) -> bool {
