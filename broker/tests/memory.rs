@@ -22,9 +22,10 @@ use weir_budget::{CountingAllocator, accounted_bytes, allocated_bytes, peak_unac
 use weir_protocol::messages::*;
 use weir_protocol::records::{BatchBuilder, BatchHeader, Codec, HEADER_SIZE_BYTES, MIN_BATCH_LENGTH, crc_of};
 use weir_storage::checkpoint::{RECOVERY_POINT_CHECKPOINT, parse_offsets};
+use weir_testkit::WithoutHarness;
 
 #[global_allocator]
-static ALLOCATOR: CountingAllocator<System> = CountingAllocator::new(System);
+static ALLOCATOR: WithoutHarness<CountingAllocator<System>> = WithoutHarness(CountingAllocator::new(System));
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
@@ -584,6 +585,7 @@ fn metadata_that_change(server: &Running) {
 /// Runs all memory checks in sequence on one server, because allocations are counted for the whole process.
 #[test]
 fn unleased_memory_stays_within_the_fixed_terms_of_the_plan() {
+    weir_testkit::count_own_allocations!();
     let runtime = Builder::new_multi_thread()
         .worker_threads(2)
         .max_blocking_threads(BLOCKING_THREADS)

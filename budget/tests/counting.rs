@@ -7,12 +7,14 @@ use weir_budget::{
     CountingAllocator, Holder, Lifetime, Pool, allocated_bytes, batch_counts, peak_unaccounted_bytes,
     reset_peaks,
 };
+use weir_testkit::WithoutHarness;
 
 #[global_allocator]
-static ALLOCATOR: CountingAllocator<System> = CountingAllocator::new(System);
+static ALLOCATOR: WithoutHarness<CountingAllocator<System>> = WithoutHarness(CountingAllocator::new(System));
 
 #[test]
 fn only_memory_without_a_lease_is_unaccounted_while_other_threads_split_and_drop_leases() {
+    weir_testkit::count_own_allocations!();
     check_unaccounted_peak();
     batch_counts();
     check_unaccounted_peak();

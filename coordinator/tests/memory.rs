@@ -14,9 +14,10 @@ use weir_coordinator::{
     TopicPattern, WAITING_REQUEST_BYTES,
 };
 use weir_protocol::wire::Uuid;
+use weir_testkit::WithoutHarness;
 
 #[global_allocator]
-static ALLOCATOR: CountingAllocator<System> = CountingAllocator::new(System);
+static ALLOCATOR: WithoutHarness<CountingAllocator<System>> = WithoutHarness(CountingAllocator::new(System));
 
 /// A shard whose responses are thrown away and whose appends succeed at once.
 struct Sink {
@@ -122,6 +123,7 @@ impl Sink {
 /// All memory checks run in one test, because the allocator counts the allocations of the whole process.
 #[test]
 fn charges_cover_what_is_allocated_and_are_not_wildly_above_it() {
+    weir_testkit::count_own_allocations!();
     let mut many_partitions = Sink::new();
     for topic in 0..100 {
         many_partitions.commit("g", &format!("topic-{topic}"), 0..50, "");

@@ -15,10 +15,11 @@ use weir_doctor::diagnosis::Diagnosis;
 use weir_doctor::evidence::Bundle;
 use weir_doctor::graph::{Scope, read_dump};
 use weir_doctor::heap::{Heap, Options, Progress};
+use weir_testkit::WithoutHarness;
 use writer::{CACHED, GARBAGE, IN_FLIGHT, LEAKED, Shape, Value, Writer, broker};
 
 #[global_allocator]
-static ALLOCATOR: CountingAllocator<System> = CountingAllocator::new(System);
+static ALLOCATOR: WithoutHarness<CountingAllocator<System>> = WithoutHarness(CountingAllocator::new(System));
 
 const BUFFERS: usize = 40_000;
 /// The doctor's fixed memory allowance: the read buffers and tables of two threads, the chunk index and the classes.
@@ -185,6 +186,7 @@ fn the_graph_of_the_largest_tables_stays_within_its_bound() {
 
 #[test]
 fn tens_of_thousands_of_buffers_cost_some_hundred_bytes_each() {
+    weir_testkit::count_own_allocations!();
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("many.hprof");
     std::fs::write(&path, with_many()).unwrap();

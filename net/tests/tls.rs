@@ -1,6 +1,4 @@
 //! TLS sessions against rustls's own blocking client: their bytes, their limits, and their memory under a counting allocator.
-//!
-//! The allocator counts for the whole process, so the tests take turns.
 
 use std::alloc::System;
 use std::io::{IoSlice, Read, Write};
@@ -19,11 +17,10 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use weir_budget::{Budget, ChunkChain, ChunkPool, CountingAllocator, Holder, allocated_bytes};
 use weir_net::tls::{Acceptor, HandshakeLimits, ServerTls, TlsError, TlsMemory, TlsSettings, fuzz};
 use weir_net::{ConnectionState, Principal, ReceiveError, Receiver, Transport, WINDOW_BYTES};
-use weir_testkit::{corpus, eventually};
+use weir_testkit::{WithoutHarness, corpus, eventually};
 
 #[global_allocator]
-static ALLOCATOR: CountingAllocator<System> = CountingAllocator::new(System);
-static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+static ALLOCATOR: WithoutHarness<CountingAllocator<System>> = WithoutHarness(CountingAllocator::new(System));
 
 const LONG: Duration = Duration::from_secs(120);
 const LIMITS: HandshakeLimits = HandshakeLimits { count: 1000, threads: 1, timeout: LONG };
@@ -146,7 +143,6 @@ fn bytes_of<T>(value: T) -> u64 {
 
 #[tokio::test]
 async fn bytes_pass_unchanged_whatever_the_records_the_reads_and_the_key_updates() {
-    let _turn = TURN.lock().await;
     let server = Server::start(LIMITS, 1 << 20).await;
     for (seed, version) in [&TLS13, &TLS12, &TLS13, &TLS12].into_iter().enumerate() {
         println!("seed {seed}");
@@ -220,7 +216,7 @@ async fn bytes_pass_unchanged_whatever_the_records_the_reads_and_the_key_updates
 #[tokio::test]
 async fn sessions_hold_no_more_than_their_leases() {
     const COUNT: u64 = 20;
-    let _turn = TURN.lock().await;
+    weir_testkit::count_own_allocations!();
     let server = Server::start(LIMITS, 1 << 20).await;
     let data = vec![7; 16 << 20];
     for version in [&TLS13, &TLS12] {
@@ -269,7 +265,7 @@ fn inflating_hello() -> Vec<u8> {
 #[tokio::test]
 async fn handshakes_hold_no_more_than_their_leases() {
     const COUNT: u64 = 20;
-    let _turn = TURN.lock().await;
+    weir_testkit::count_own_allocations!();
     let server = Server::start(LIMITS, 8 << 20).await;
     let large = inflating_hello();
     for sent in [&server.client_hello()[..], &large[..20_000], &large[..1]] {
@@ -306,7 +302,6 @@ async fn handshakes_hold_no_more_than_their_leases() {
 
 #[tokio::test]
 async fn the_oldest_stalled_handshake_gives_way_for_memory_and_for_the_count() {
-    let _turn = TURN.lock().await;
     for (count, bytes) in [(1000, 1 << 20), (60, 8 << 20)] {
         let server = Server::start(HandshakeLimits { count, ..LIMITS }, bytes).await;
         let (mut stalled, hello) = (Vec::new(), server.client_hello());
@@ -325,7 +320,6 @@ async fn the_oldest_stalled_handshake_gives_way_for_memory_and_for_the_count() {
 
 #[tokio::test]
 async fn handshakes_that_are_too_slow_too_large_or_without_memory_fail() {
-    let _turn = TURN.lock().await;
     let hasty =
         Server::start(HandshakeLimits { timeout: Duration::from_millis(50), ..LIMITS }, 1 << 20).await;
     let (_socket, handshake) = hasty.begin(&[22]).await;
@@ -349,7 +343,6 @@ async fn handshakes_that_are_too_slow_too_large_or_without_memory_fail() {
 
 #[tokio::test]
 async fn without_memory_small_records_pass_and_large_ones_wait() {
-    let _turn = TURN.lock().await;
     let server = Server::start(LIMITS, 1 << 20).await;
     let (mut peer, mut receiver) = server.connect(&TLS13).await;
     let all = server.buffers.try_lease(server.buffers.limit(), HOLDER).unwrap();
@@ -371,7 +364,6 @@ async fn without_memory_small_records_pass_and_large_ones_wait() {
 
 #[tokio::test]
 async fn mutated_stores_rules_and_records_cause_no_panic() {
-    let _turn = TURN.lock().await;
     let server = Server::start(LIMITS, 1 << 20).await;
     let path = server.directory.path().join("both.pem");
     let der = CertificateDer::from_pem_file(&path).unwrap().to_vec();

@@ -15,12 +15,13 @@ use weir_budget::CountingAllocator;
 use weir_storage::disk::{Disk, Op};
 use weir_storage::faults::{EIO, Faults};
 use weir_storage::{Isolation, LogConfig, LogManager, Scrubber, StorageError};
+use weir_testkit::WithoutHarness;
 
 use budgeted::{Budgeted, log, log_with, produce};
 use common::{Batch, NOW};
 
 #[global_allocator]
-static ALLOCATOR: CountingAllocator<System> = CountingAllocator::new(System);
+static ALLOCATOR: WithoutHarness<CountingAllocator<System>> = WithoutHarness(CountingAllocator::new(System));
 
 /// The allowance for memory that is not leased: the buffers of two recovery threads or the scrubber, the open files and the
 /// logs themselves.
@@ -29,6 +30,7 @@ const WINDOWS_BYTES: u64 = 192 << 10;
 /// All memory checks run in one test, because the allocator's counters are global.
 #[test]
 fn memory_stays_within_the_leases_and_fixed_windows() {
+    weir_testkit::count_own_allocations!();
     let batch = Batch::new(1, 20 << 20, NOW);
     let scenarios: [(&str, &dyn Fn()); 3] =
         [("producers", &producers), ("segments", &segments), ("large batch", &|| large_batch(&batch))];

@@ -8,6 +8,7 @@
 //!
 //! New seeds check only invariants. A ratio or a coverage count uses [`assert_on_fixed_seeds!`].
 
+mod allocations;
 mod environment;
 mod mutation;
 mod port;
@@ -15,6 +16,7 @@ mod scratch;
 mod seed;
 mod wait;
 
+pub use allocations::{WithoutHarness, begin_counting};
 pub use environment::{required_variable, skip};
 pub use fastrand::Rng;
 pub use mutation::{corpus, fuzz, mutate};

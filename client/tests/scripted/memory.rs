@@ -14,11 +14,12 @@ use std::time::{Duration, Instant};
 use weir_budget::CountingAllocator;
 use weir_client::{Codec, Consumer, ConsumerConfig, Error, OffsetReset, Record};
 use weir_protocol::messages::ApiKey;
+use weir_testkit::WithoutHarness;
 
 use crate::broker::{Action, Cluster, Gate, TIMEOUT, batch};
 
 #[global_allocator]
-static ALLOCATOR: CountingAllocator<System> = CountingAllocator::new(System);
+static ALLOCATOR: WithoutHarness<CountingAllocator<System>> = WithoutHarness(CountingAllocator::new(System));
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
@@ -95,6 +96,7 @@ fn status_bytes(field: &str) -> usize {
 #[ignore = "the child process of the other tests"]
 async fn consumer_process() {
     static SAMPLED_PEAK: AtomicUsize = AtomicUsize::new(0);
+    weir_testkit::count_own_allocations!();
     let variable = |name| std::env::var(name).expect(name);
     let mut config = ConsumerConfig::default().auto_offset_reset(OffsetReset::Earliest);
     for (name, value) in

@@ -4,15 +4,9 @@ mod messages;
 mod records;
 
 use std::alloc::System;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use weir_budget::CountingAllocator;
+use weir_testkit::WithoutHarness;
 
 #[global_allocator]
-static ALLOCATOR: CountingAllocator<System> = CountingAllocator::new(System);
-
-/// The counters are process-wide, so tests in one process take turns.
-fn take_turn() -> MutexGuard<'static, ()> {
-    static TURN: Mutex<()> = Mutex::new(());
-    TURN.lock().unwrap_or_else(PoisonError::into_inner)
-}
+static ALLOCATOR: WithoutHarness<CountingAllocator<System>> = WithoutHarness(CountingAllocator::new(System));

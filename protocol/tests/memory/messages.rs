@@ -35,7 +35,7 @@ fn decode(
 
 #[test]
 fn live_bytes_never_exceed_the_charge_nor_the_charge_the_budget() {
-    let _turn = crate::take_turn();
+    weir_testkit::count_own_allocations!();
     let mut schemas = xtask::generate::schema_files().unwrap();
     schemas.sort_by(|a, b| a.module.cmp(&b.module));
     let schema: Vec<_> = schemas.into_iter().flat_map(|r| r.messages).collect();

@@ -27,7 +27,7 @@ fn batch(compression: Compression, value_bytes: usize, count: usize, noise: bool
 
 #[test]
 fn no_batch_holds_more_than_was_announced() {
-    let _turn = crate::take_turn();
+    weir_testkit::count_own_allocations!();
     well_formed();
     large_lz4_blocks();
     mutated();
