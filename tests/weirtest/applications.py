@@ -121,8 +121,14 @@ class Service:
     obstacle: str
     max_block_ms: int
 
+    @property
+    def linked_bytes(self) -> int:
+        """The part of a cache that is a list of small objects. It makes a concurrent cycle as long as one over a much larger heap."""
+        return min(self.kept_bytes, 100 * MIB) * (self.keeping == "cache" and self.collector == "Z")
+
     def __str__(self) -> str:
-        return " ".join([str(self.application), *(f"{name}={value}" for name, value in vars(self).items() if name != "application")])
+        words = {**vars(self), "linked_bytes": self.linked_bytes}
+        return " ".join([str(words.pop("application")), *(f"{name}={value}" for name, value in words.items())])
 
 
 def generate_service(seed: int) -> Service:

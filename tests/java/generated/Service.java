@@ -2,10 +2,12 @@ import java.lang.management.ManagementFactory;
 import java.util.ArrayDeque;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.Collections;
 import java.util.Deque;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Random;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.atomic.AtomicLong;
 import javax.management.MBeanServer;
@@ -23,6 +25,7 @@ public final class Service {
     private static final int BURSTS = 2;
     /** A parsed record consists of arrays of this size, with their headers and references. */
     private static final int FIELD_BYTES = 500;
+    private static final int LINK_BYTES = 24;
     private static final Object CALLBACK_LOCK = new Object();
     private static final Deque<byte[][]> KEPT = new ArrayDeque<>();
     private static final List<KafkaProducer<byte[], byte[]>> PRODUCERS = new ArrayList<>();
@@ -31,12 +34,19 @@ public final class Service {
     private static int parsedBytes;
     private static long keptRecords;
     private static long liveBytes;
+    private static Link chain;
+
+    /** A collector follows these one at a time. */
+    private static final class Link {
+        Link next;
+    }
 
     public static void main(String[] args) throws Exception {
         Generated.prepare(args);
         keeping = word("keeping");
         parsedBytes = Generated.number("record_bytes") * Generated.number("growth");
-        keptRecords = Long.parseLong(word("kept_bytes")) / parsedBytes;
+        keptRecords = (Long.parseLong(word("kept_bytes")) - Generated.number("linked_bytes")) / parsedBytes;
+        link(Generated.number("linked_bytes") / LINK_BYTES);
         while (PRODUCERS.size() < Generated.number("producers")) {
             PRODUCERS.add(producer());
         }
@@ -74,6 +84,16 @@ public final class Service {
     private static void awaitRecords(long records) throws InterruptedException {
         while (Generated.RECORDS.get() < records && Generated.WITHHELD_POLLS.get() == 0) {
             Thread.sleep(5);
+        }
+    }
+
+    private static void link(int count) {
+        Link[] links = new Link[count];
+        Arrays.setAll(links, it -> new Link());
+        Collections.shuffle(Arrays.asList(links), new Random(Generated.number("seed")));
+        for (Link link : links) {
+            link.next = chain;
+            chain = link;
         }
     }
 
