@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use super::broker_log::BrokerLog;
 use super::bundle::Bundle;
 use super::class_histogram::ClassHistogram;
+use super::foreign;
 use super::gc_log::GcLog;
 use super::heap_info::HeapInfo;
 use super::kernel::Kernel;
@@ -146,14 +147,8 @@ impl Bundle {
                         ),
                     );
                     note.lines = lines.count();
-                } else if is_binary(head) {
-                    problems.add(
-                        0,
-                        text!(
-                            "unsupported binary format; heap dumps, text, gzip, tar and zip are supported",
-                            "不支持的二进制格式；支持堆转储、文本、gzip、tar 和 zip"
-                        ),
-                    );
+                } else if let Some(refusal) = foreign::refusal(head) {
+                    problems.add(0, refusal);
                 } else if is_own_report(head) {
                     problems
                         .add(0, text!("skipped: a report of weir doctor", "已跳过：这是 weir doctor 的报告"));
@@ -172,12 +167,6 @@ impl Bundle {
         note.problems = problems.into_vec();
         self.evidence.files.push(note);
     }
-}
-
-/// Zeros alone do not make a file binary: a crash or a rotation leaves them in logs.
-fn is_binary(head: &[u8]) -> bool {
-    let head = head.get(..4096).unwrap_or(head);
-    head.contains(&0) && head.iter().any(|byte| matches!(byte, 1..=6 | 0x7f))
 }
 
 /// Whether a file is an earlier report of the doctor. Such a report quotes errors and recommends settings, and neither is

@@ -71,16 +71,31 @@ fn field<'v>(object: &'v Map<String, Value>, names: &[&str]) -> Option<&'v str> 
     })
 }
 
+/// An entry of Loki's query response: the time in nanoseconds, and the line.
+fn timed_line(entry: &Value) -> Option<(u64, &str)> {
+    Some((entry.get(0)?.as_str()?.parse().ok()?, entry.get(1)?.as_str()?))
+}
+
 fn flatten(key: &str, value: &Value, out: &mut String) {
     match value {
-        Value::Array(items) => items.iter().for_each(|item| flatten("", item, out)),
+        Value::Array(items) => match items.iter().map(timed_line).collect::<Option<Vec<_>>>() {
+            Some(mut lines) => {
+                // Loki returns the newest line first.
+                if lines.first().map(|line| line.0) > lines.last().map(|line| line.0) {
+                    lines.reverse();
+                }
+                lines.iter().for_each(|(_, line)| out.extend([line, "\n"]));
+            }
+            None => items.iter().for_each(|item| flatten("", item, out)),
+        },
         Value::Object(object) => {
             if let (Some(bean), Some(value)) = (field(object, &["request.mbean"]), object.get("value")) {
                 attributes(bean, field(object, &["request.attribute"]).unwrap_or_default(), value, out);
             } else if let Some(bean) = field(object, &["name"]).filter(|name| name.contains("type=")) {
                 attributes(bean, "", value, out);
-            } else if let Some(message) = field(object, &["message", "msg", "log", "MESSAGE", "textPayload"])
-                .filter(|_| !object.contains_key("reason"))
+            } else if let Some(message) =
+                field(object, &["message", "msg", "log", "MESSAGE", "textPayload", "line", "_raw"])
+                    .filter(|_| !object.contains_key("reason"))
             {
                 record(object, message, out);
             } else {

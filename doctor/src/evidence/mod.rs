@@ -15,6 +15,7 @@ mod container;
 mod details;
 pub(crate) mod dump;
 mod failure;
+mod foreign;
 mod gc_log;
 mod heap_info;
 mod jmx;
@@ -43,6 +44,7 @@ mod thread_role;
 mod vm_command_line;
 mod vm_flags;
 mod vm_version;
+mod wrapping;
 
 #[doc(hidden)]
 pub use crate::catalog::names::affects_memory;

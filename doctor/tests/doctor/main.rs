@@ -4,6 +4,7 @@ mod agent;
 mod agreement;
 mod archives;
 mod assumptions;
+mod collectors;
 mod corrupt_files;
 mod dumps;
 mod incident;
@@ -50,6 +51,7 @@ fn report(input: &str) -> String {
             "consumer.override.",
             "-javaagent",
             "memory=auto",
+            "window=",
             "max.queue.",
             "useCursor",
             "selectMethod",

@@ -19,6 +19,7 @@ use super::recognise::{FileKind, continues, process_id, recognise, restarts};
 use super::settings::{Settings, Source};
 use super::signs::Signs;
 use super::thread_print::NativeUse;
+use super::wrapping::{Unwrapped, Wrapping};
 use super::{failure, gc_log, jvm_options, normalize, pasted_metrics};
 use crate::language::text;
 use crate::pattern::{groups, pattern};
@@ -43,6 +44,7 @@ pub(super) struct Sections<'b> {
     outputs: usize,
     log: BrokerLogParser,
     container: ContainerParser,
+    wrapping: Wrapping,
     json: Document,
     /// The JVM buffer pool that was mentioned most recently in the file being read.
     pool: Option<&'static str>,
@@ -78,6 +80,7 @@ impl<'b> Sections<'b> {
             outputs: 0,
             log: BrokerLogParser::default(),
             container: ContainerParser::default(),
+            wrapping: Wrapping::default(),
             json: Document::default(),
             pool: None,
             logged_config: None,
@@ -96,13 +99,29 @@ impl<'b> Sections<'b> {
 
     /// Parses the next line of the evidence file.
     pub(super) fn line(&mut self, line: Line<'_>) {
-        self.unwrap(line, 0);
+        self.wrapping.push(line);
+        self.take_lines(false);
     }
 
-    fn unwrap(&mut self, line: Line<'_>, depth: usize) {
+    fn take_lines(&mut self, has_ended: bool) {
+        while let Some(Unwrapped { number, text, at_ms }) = self.wrapping.pop(has_ended) {
+            self.unwrap_all(number, &text, 0, at_ms);
+        }
+    }
+
+    /// Parses the lines of a decoded string, which may have any character.
+    fn unwrap_all(&mut self, number: u64, text: &str, depth: usize, at_ms: Option<i64>) {
+        let mut cleaned = String::new();
+        for text in text.lines().chain(text.is_empty().then_some("")) {
+            clean(text.as_bytes(), &mut cleaned);
+            self.unwrap(Line { number, text: &cleaned }, depth, at_ms);
+        }
+    }
+
+    fn unwrap(&mut self, line: Line<'_>, depth: usize, outer_ms: Option<i64>) {
         let text = normalize::without_colors(line.text);
         let (text, at_ms) = normalize::without_prefixes(&text);
-        self.log.runtime_ms = at_ms;
+        self.log.runtime_ms = at_ms.or(outer_ms);
         if !self.json.text.is_empty() && !self.json.accepts(text) {
             self.end_json(depth);
         }
@@ -117,12 +136,7 @@ impl<'b> Sections<'b> {
         let document = std::mem::take(&mut self.json);
         let number = document.first_line;
         if let Some(text) = document.to_text() {
-            let mut cleaned = String::new();
-            for text in text.lines() {
-                clean(text.as_bytes(), &mut cleaned);
-                self.unwrap(Line { number, text: &cleaned }, depth + 1);
-            }
-            return;
+            return self.unwrap_all(number, &text, depth + 1, None);
         }
         if document.text.contains("\":") {
             self.problems.add(
@@ -377,6 +391,7 @@ impl<'b> Sections<'b> {
 
     /// Ends the file and stores all parser results. Returns the kinds of evidence found and the parse problems.
     pub(super) fn finish(mut self) -> (Vec<FileKind>, Problems) {
+        self.take_lines(true);
         self.end_json(0);
         if let Some(entry) = self.properties.finish(&mut self.problems) {
             self.setting(Source::File, entry, self.outline.is_proposing());
