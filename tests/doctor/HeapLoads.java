@@ -10,6 +10,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Properties;
 import java.util.Random;
+import java.util.Vector;
 import java.util.concurrent.ArrayBlockingQueue;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.ExecutorService;
@@ -29,6 +30,8 @@ import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.config.ConfigDef;
+import org.apache.kafka.common.metrics.KafkaMetric;
+import org.apache.kafka.common.metrics.MetricsReporter;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 import org.apache.kafka.common.serialization.Serdes;
@@ -156,6 +159,16 @@ public class HeapLoads {
         while (PROGRESS.get() < RECORDS) {
             Thread.sleep(100);
         }
+    }
+
+    record Tree(List<Tree> children) { }
+
+    static Tree parse(int depth) {
+        var tree = new Tree(new ArrayList<>());
+        while (depth > 0 && tree.children.size() < 8) {
+            tree.children.add(parse(depth - 1));
+        }
+        return tree;
     }
 
     void run(String load) throws Exception {
@@ -288,6 +301,22 @@ public class HeapLoads {
                     }
                 }
             }
+            case "closed_producers" -> {
+                SETTINGS.put("metric.reporters", Exporter.class.getName());
+                var shared = producer();
+                for (int number = 0; number < 400; number++) {
+                    try (var own = CHANGED ? null : producer()) {
+                        (CHANGED ? shared : own).send(new ProducerRecord<>("output", value())).get();
+                    }
+                }
+            }
+            case "one_record" -> {
+                var consumer = new KafkaConsumer<byte[], Object>(SETTINGS, new ByteArrayDeserializer(), (topic, data) -> parse(CHANGED ? 1 : 9));
+                consumer.assign(List.of(new TopicPartition("events", 0)));
+                while (consumer.poll(Duration.ofSeconds(1)).isEmpty()) {
+                    Thread.onSpinWait();
+                }
+            }
             case "streams_cache" -> streams(Stores.persistentKeyValueStore("latest"), false);
             case "streams_store" -> streams(CHANGED ? Stores.persistentKeyValueStore("latest") : Stores.inMemoryKeyValueStore("latest"), false);
             case "streams_suppression" -> streams(Stores.lruMap("latest", 10), true);
@@ -304,6 +333,17 @@ public class HeapLoads {
             Runtime.getRuntime().halt(1);
         }
         finish();
+    }
+
+    /** Keeps the metrics of a client after that client is closed. */
+    public static class Exporter implements MetricsReporter {
+        static final List<KafkaMetric> exported = new Vector<>();
+
+        public void configure(Map<String, ?> settings) { }
+        public void init(List<KafkaMetric> metrics) { exported.addAll(metrics); }
+        public void metricChange(KafkaMetric metric) { exported.add(metric); }
+        public void metricRemoval(KafkaMetric metric) { }
+        public void close() { }
     }
 
     /** Keeps its records until the next flush, as the sinks for object stores do. */

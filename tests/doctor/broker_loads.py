@@ -76,6 +76,20 @@ def group_offsets(broker: Broker, changed: bool) -> None:
         wait_until(commit, "a commit")
 
 
+def group_members(broker: Broker, changed: bool) -> None:
+    """Each retry of JoinGroup adds a member, while the rebalance waits for the first one."""
+    client = with_topic(broker, 1)
+    client.call("FindCoordinator", group="billing")
+    join = {"group": "billing", "session_ms": 1_800_000, "rebalance_ms": 1_800_000, "member": "", "type": "consumer",
+            "protocols": [{"name": "range", "metadata": bytes(40_000)}]}
+    wait_until(lambda: not client.call("JoinGroup", **join)["error"], "the first member joins")
+    for _ in range(2500):
+        with contextlib.closing(frames.Client(broker.bootstrap)) as retry:
+            retry.call("ListGroups")
+            retry.send("JoinGroup", **join)
+    client.call("ListGroups")
+
+
 def transactional_ids(broker: Broker, changed: bool) -> None:
     client = frames.Client(broker.bootstrap)
     client.send("Metadata", topics=[{"id": bytes(16), "name": "__transaction_state"}], create=True, authorized=False)

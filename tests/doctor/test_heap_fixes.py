@@ -1,5 +1,6 @@
 """Fills the heaps of real brokers, clients, Connect workers and Streams applications, and gives `weir doctor` the dump.
-Then it applies fix 1 as printed, and repeats the same load. The same programs, when healthy, get no warning."""
+It edits that dump so that it contradicts the cause, which must then disappear. Then it applies fix 1 as printed, and repeats the same load.
+The same programs, when healthy, get no warning."""
 
 import json
 import re
@@ -70,6 +71,8 @@ KINDS = [
     Kind("large_poll", 48, "all records of a poll", "events"),
     Kind("unclosed_consumers", 48, "clients leak", change="close every consumer"),
     Kind("unclosed_producers", 40, "clients leak", change="close every consumer, producer", settings={"batch.size": MIB // 4}),
+    Kind("closed_producers", 32, r"closed.*Exporter\.exported", change="reuse one client"),
+    Kind("one_record", 32, "One record", "events", "smaller records"),
     Kind("sink_buffer", 96, r"Writer\.openFiles", "events"),
     Kind("streams_cache", 64, "record cache", "latest", settings={"statestore.cache.max.bytes": 512 * MIB, "commit.interval.ms": 600_000}),
     Kind("streams_store", 64, "in-memory state store", "latest", "use a persistent store", settings=NO_CACHE),
@@ -77,6 +80,7 @@ KINDS = [
     Kind("producer_state", 64, "producer state", "events", "reuse producers", broker_loads.producer_state),
     # The coordinator's buffers for 50 partitions would fill this heap before the groups do.
     Kind("group_offsets", 64, "committed offsets", r"report-\*", r"a stable group\.id", broker_loads.group_offsets, {"offsets.topic.num.partitions": 1}),
+    Kind("group_members", 64, "every member", "billing", load=broker_loads.group_members, settings={"offsets.topic.num.partitions": 1}),
     Kind("transactional_ids", 64, "every transactional id", r"billing-\*", r"reuse their transactional\.id", broker_loads.transactional_ids),
     Kind("fetch_sessions", 64, "Fetch sessions", "events", load=broker_loads.fetch_sessions),
     Kind("fetch_purgatory", 72, "Fetch requests wait in the purgatory", load=broker_loads.fetch_purgatory),
@@ -90,6 +94,45 @@ KINDS = [
     Kind("quota_client_ids", 64, "Kafka's metrics", r"checkout-\*", r"a stable client\.id", broker_loads.quota_client_ids),
     Kind("tls_connections", 64, "open connection", r"127\.0\.0\.1", load=broker_loads.tls_connections),
 ]
+
+
+def renamed(*names: str) -> list[tuple[bytes, bytes]]:
+    """The edits that give classes, fields or methods another last letter."""
+    return [(re.escape(name.encode()), name[:-1].encode() + b"_") for name in names]
+
+
+def one_name(prefix: str) -> list[tuple[bytes, bytes]]:
+    return [(prefix.encode() + rb"-[0-9a-f-]{36}", prefix.encode() + b"-" + 36 * b"0")]
+
+
+# HotSpot's record of an array of bytes becomes that of an array of booleans.
+NO_BYTES = [(rb"(?s)(\x23\0\0.{6}\0\0\0\x01[\0-\x0f].{3})\x08", b"\\1\x04")]
+# For each kind that a row of the catalog describes, the edits of its dump that falsify one condition of that row.
+FALSIFIED = {
+    **dict.fromkeys(["consumer_fetches", "many_consumers", "large_requests", "remote_reads"], NO_BYTES),
+    **dict.fromkeys(["unclosed_admins", "unclosed_consumers", "unclosed_producers", "closed_producers"], renamed("nioSelector")),
+    **dict.fromkeys(["polled_records", "queued_polls", "large_poll"], renamed("consumer/ConsumerRecord")),
+    **dict.fromkeys(["producer_buffer", "small_records"], NO_BYTES + renamed("/ProducerBatch", "$Thunk")),
+    "executor_queue": [(b"java/util/concurrent/FutureTask", b"java/util/c/ScheduledFutureTask")],
+    "blocked_sends": renamed("internals/BufferPool"),
+    "split_batches": renamed("isSplitBatch"),
+    "change_queue": renamed("/DataChangeEvent", "/SourceRecord"),
+    "one_record": renamed("parseRecord"),
+    "sink_buffer": renamed("SinkRecord"),
+    "streams_cache": renamed("$LRUNode"),
+    "streams_store": NO_BYTES + renamed("utils/Bytes"),
+    "streams_suppression": renamed("/BufferValue", "/BufferKey", "utils/Bytes"),
+    "producer_state": renamed("/ProducerStateEntry"),
+    "group_offsets": one_name("report"),
+    "group_members": renamed("/MemberMetadata", "/ClassicGroupMember"),
+    "transactional_ids": one_name("billing"),
+    "quota_client_ids": one_name("checkout"),
+    "fetch_sessions": [(rb"/FetchSession(?![\w$])", b"/FetchSessio_")],
+    "fetch_purgatory": [(rb"/DelayedFetch(?![\w$])", b"/DelayedFetc_")],
+    "tls_connections": [(rb"-127\.0\.0\.1:", b"_127.0.0.1_")],
+}
+# No row describes the holder of these kinds, or their cause is the failed allocation.
+WITHOUT_ROW = {"static_queue", "session_map", "thread_local", "cleaner_threads", "cleaner_startup", "plaintext_to_tls", "mistyped_partitions"}
 HEALTHY = [
     (Kind("idle_broker", 64, "", load=broker_loads.idle), 17),
     (Kind("busy_broker", 256, "", load=broker_loads.fetch_sessions), 25),
@@ -262,6 +305,19 @@ def check_more_evidence(check: Callable[..., None], dump: Path, report: dict) ->
               and both["cure"] == report["headline"]["cure"], both)
 
 
+def check_falsified(check: Callable[..., None], kind: Kind, dump: Path, why: str) -> None:
+    """The row's text is the first sentence of the cause."""
+    content, story = dump.read_bytes(), why.split(". ")[0]
+    for pattern, replacement in FALSIFIED[kind.name]:
+        content = re.sub(pattern, replacement, content)
+    with tempfile.NamedTemporaryFile(dir=dump.parent, suffix=".hprof") as edited:
+        edited.write(content)
+        edited.flush()
+        headline = json.loads(doctor(Path(edited.name)))["headline"]
+    check("the edited dump still shows a holder", "of the live heap" in headline["what"], headline)
+    check(f"the row disappears if one of its conditions is false ({story})", story not in headline["why"], headline)
+
+
 @pytest.mark.jvm
 @pytest.mark.seconds(10)
 @pytest.mark.timeout(3 * TIMEOUT_S)
@@ -278,6 +334,8 @@ def test_the_dump_names_the_holder_and_fix_1_ends_the_failure(classes, bootstrap
     check(f"the headline names the holder ({why})", re.search(kind.holder, why), headline)
     check("the report names the source", re.search(kind.source, f"{why} {evidence}"), evidence)
     check("the report has no record contents", "secret-payload" not in output)
+    if kind.name not in WITHOUT_ROW:
+        check_falsified(check, kind, dump, headline["why"])
     if pytestconfig.getoption("full"):
         check_more_evidence(check, dump, json.loads(output))
 

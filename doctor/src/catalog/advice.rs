@@ -1,5 +1,7 @@
 //! The fixes of the table of causes, before `fixes::sizing` gives them their values.
 
+use super::condition::Condition;
+
 /// Stands for the setting that gives the number of the threads that each have the holder.
 pub(crate) const THREAD_COUNT: &str = "threads";
 
@@ -15,6 +17,8 @@ pub(crate) enum Amount {
     Entries,
     /// The same, up to the setting's default.
     EntriesUpTo(u64),
+    /// The number of entries that fit in the budget, divided by the collections that have such entries.
+    EntriesOfOne,
     /// The agent chooses the size itself.
     Auto,
     /// `socket.request.max.bytes`, if it is within the budget. Kafka refuses a request pool below that size.
@@ -24,10 +28,14 @@ pub(crate) enum Amount {
     Higher,
 }
 
-/// A condition for a fix: Kafka's release, or whether the process has instances of a class.
+/// A condition for a fix: Kafka's release, whether the process has instances of a class, or a fact of the holder.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum When {
     Release(&'static str),
+    /// The release is unknown, or lacks a patch. These are the first releases of their series that have it, in ascending order.
+    Before(&'static [[u32; 3]]),
+    Since(&'static [[u32; 3]]),
+    Holder(Condition),
     Has(&'static str),
     Lacks(&'static str),
 }
@@ -35,7 +43,8 @@ pub(crate) enum When {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Advice {
     /// English and Chinese. `{0}` is the first setting with its value and, for a client's, its place. `{field}` is the holder,
-    /// `{filler}` the code that fills it, and `{kafka}` Kafka with its release.
+    /// `{filler}` the code that fills it, and `{kafka}` Kafka with its release. `{keeper}` is the field that keeps the holder's
+    /// clients, `{framework}` their framework, and `{method}` the operation whose variables keep the holder.
     /// `{each}` and `{entries}` are those [`Amount`]s, and `{capacity}` is a phrase with the latter.
     pub(crate) words: [&'static str; 2],
     pub(crate) settings: &'static [(&'static str, Amount)],

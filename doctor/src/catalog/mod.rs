@@ -1,7 +1,10 @@
 //! The one table of known causes, and how each shows in the evidence: by its fields in a dump, its code in a stack, its
 //! objects in a histogram, or its words in a log. Each way leads to the same row, and so to the same fixes.
+//!
+//! In a dump, a field only nominates a row. The row describes the holder if its conditions hold for the measured facts.
 
 pub(crate) mod advice;
+pub(crate) mod condition;
 pub(crate) mod names;
 pub(crate) mod table;
 
@@ -10,11 +13,12 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use advice::{Advice, When};
+use condition::Condition;
 pub(crate) use names::*;
 pub(crate) use table::{CAUSES, CLEANER, RAISE_HEAP};
 
 /// This many network clients indicate a leak, if nothing refers to them or if their own state is what fills the heap.
-const MANY_CLIENTS: u64 = 10;
+pub(crate) const MANY_CLIENTS: u64 = 10;
 /// A client with more metrics than this has a problem of its own, such as too many topics.
 const MAX_METRICS_PER_CLIENT: u64 = 1_000;
 /// The most frames of a failed thread that are searched for a method in the table.
@@ -180,6 +184,8 @@ pub(crate) struct Cause {
     /// The methods that allocate this holder's memory, as `Class.method`. Their local variables belong to the holder.
     methods: &'static [&'static str],
     process: Option<Process>,
+    /// What must be true of a dump's holder for this row to describe it. A row without conditions describes none.
+    pub(crate) conditions: &'static [Condition],
     /// If this list is not empty, the known holder matches a field only if a class name on the reference path to that field
     /// contains one of these strings.
     under: &'static [&'static str],
@@ -217,9 +223,13 @@ pub(crate) struct Cause {
     pub(crate) source: &'static str,
 }
 
+fn all_rows() -> impl Iterator<Item = &'static Cause> {
+    [table::SPECIFIC, CAUSES, table::OPERATIONS, table::GENERAL].into_iter().flatten()
+}
+
 /// Whether a fix changes the setting `name`, so that its present value matters.
 pub(crate) fn is_named_in_fix(name: &str) -> bool {
-    CAUSES.iter().flat_map(|row| row.fixes).flat_map(|fix| fix.settings).any(|(setting, _)| *setting == name)
+    all_rows().flat_map(|row| row.fixes).flat_map(|fix| fix.settings).any(|(setting, _)| *setting == name)
 }
 
 /// The name under which the table counts the instances of `class`, if it does.
@@ -235,6 +245,11 @@ pub(crate) fn counted_as(class: &str) -> Option<&'static str> {
             .strip_suffix(name)
             .is_some_and(|package| package.ends_with('.') && (name.contains('.') || is_kafka(class)))
     })
+}
+
+/// Whether a condition asks if a holder has instances of `class`.
+pub(crate) fn is_looked_for(class: &str) -> bool {
+    all_rows().flat_map(|row| row.conditions).any(|condition| condition.looks_for(class))
 }
 
 /// A regular expression for the words that show the presence of any known owner in the evidence.
@@ -304,7 +319,7 @@ impl Cause {
     pub(crate) fn of_class(class: &str) -> Option<&'static Self> {
         let declares = |field: &&str| field.split_once('.').is_some_and(|(name, _)| name == short(class));
         let mut rows = CAUSES.iter().filter(|row| is_kafka(class) && row.fields.iter().any(declares));
-        rows.next().filter(|_| rows.next().is_none())
+        rows.next().filter(|row| rows.next().is_none() && !row.fixes.is_empty())
     }
 
     /// The first cause whose code is among `names`, which are methods, fields or threads.
@@ -328,14 +343,23 @@ mod tests {
     #[test]
     fn every_fix_that_gets_a_prediction_names_a_long_test() {
         let tests = include_str!("../../../tests/doctor/test_heap_fixes.py");
-        for fix in CAUSES.iter().flat_map(|row| row.fixes).filter(|fix| !fix.test.is_empty()) {
+        for fix in all_rows().flat_map(|row| row.fixes).filter(|fix| !fix.test.is_empty()) {
             assert!(tests.contains(&format!("Kind(\"{}\"", fix.test)), "{fix:?}");
         }
     }
 
     #[test]
+    fn every_row_that_a_dump_can_nominate_has_conditions() {
+        let by_code = |row: &Cause| !row.frames.is_empty() && row.areas.contains(&Area::Heap);
+        let nominated = CAUSES.iter().filter(|row| row.fields.len() + row.methods.len() > 0 || by_code(row));
+        for row in table::SPECIFIC.iter().chain(table::OPERATIONS).chain(table::GENERAL).chain(nominated) {
+            assert_eq!(row.conditions.is_empty(), row.cause[0].is_empty(), "{row:?}");
+        }
+    }
+
+    #[test]
     fn every_fix_prints_its_values_in_both_languages() {
-        for fix in CAUSES.iter().flat_map(|row| row.fixes) {
+        for fix in all_rows().flat_map(|row| row.fixes) {
             assert!(!fix.words[1].is_ascii(), "{fix:?}");
             for (index, (_, amount)) in fix.settings.iter().enumerate() {
                 let is_printed = fix

@@ -42,6 +42,30 @@ pub(crate) fn is_kafka(class: &str) -> bool {
     class.starts_with("kafka.") || class.contains("org.apache.kafka.")
 }
 
+/// The framework that a class or a field belongs to, if that framework creates Kafka clients by itself.
+pub(crate) fn framework(name: &str) -> Option<&'static str> {
+    const PACKAGES: [(&str, &str); 17] = [
+        ("org.springframework.kafka.", "Spring Kafka"),
+        ("reactor.kafka.", "Reactor Kafka"),
+        ("io.smallrye.reactive.messaging.kafka.", "SmallRye Reactive Messaging"),
+        ("io.micronaut.configuration.kafka.", "Micronaut Kafka"),
+        ("io.vertx.kafka.", "Vert.x"),
+        ("org.apache.camel.component.kafka.", "Camel"),
+        ("org.apache.flink.connector.kafka.", "Flink"),
+        ("org.apache.flink.streaming.connectors.kafka.", "Flink"),
+        ("org.apache.spark.sql.kafka010.", "Spark"),
+        ("org.apache.beam.sdk.io.kafka.", "Beam"),
+        ("akka.kafka.", "Alpakka Kafka"),
+        ("org.apache.pekko.kafka.", "Pekko Connectors"),
+        ("fs2.kafka.", "FS2 Kafka"),
+        ("zio.kafka.", "ZIO Kafka"),
+        ("io.confluent.kafkarest.", "Confluent REST Proxy"),
+        ("org.apache.kafka.connect.runtime.", "Kafka Connect"),
+        ("org.apache.kafka.streams.", "Kafka Streams"),
+    ];
+    PACKAGES.into_iter().find(|(package, _)| name.starts_with(package)).map(|(_, framework)| framework)
+}
+
 /// Whether a field is one of the tables that the JDK keeps for the application's classes and jars.
 pub(crate) fn is_jvm_table(field: &str) -> bool {
     pattern!(

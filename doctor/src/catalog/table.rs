@@ -1,12 +1,21 @@
 //! The known causes. Rows go from specific to general, and the first one that matches wins.
 //!
+//! For a dump's holder, the order is [`SPECIFIC`], the row of [`CAUSES`] that its field or code nominates, [`OPERATIONS`] and
+//! [`GENERAL`]. If the conditions of none of them hold, [`UNEXPLAINED`] applies.
+//!
 //! `tests/doctor/test_fixes.py` compiles the Java code that a fix quotes in backticks.
 
 use super::advice::Amount::{
-    Auto, Each, Entries, EntriesUpTo, Fixed, Higher, LargestRequest, Lower, Total, Transfer,
+    Auto, Each, Entries, EntriesOfOne, EntriesUpTo, Fixed, Higher, LargestRequest, Lower, Total, Transfer,
 };
-use super::advice::When::{Has, Lacks, Release};
+use super::advice::When::{Before, Has, Holder, Lacks, Release, Since};
 use super::advice::{Advice, THREAD_COUNT, online, restart};
+use super::condition::Condition::{
+    self, All, Any, ClosedClients, Consists, Contains, During, EntriesBelow, Field, FilledByTask, Framework,
+    HasKeeper, In, InBroker, JvmTable, Multiplies, Not, OfJdk, OfKafka, OnFailedStack, OneSource,
+    OpenClients, OutgrowsOwners, PerThread, QuotaMetrics, Single, Varied, WaitsForProducer,
+};
+use super::condition::{Input, SourceKind};
 use super::names::{HEAP, HEAP_OPTION, MEMORY_OPTION, NATIVE};
 use super::{Area, Buffer, Cause, Gauge, Population, Process, RECORD_BYTES, Sharers, Side, many};
 
@@ -21,6 +30,7 @@ const ROW: Cause = Cause {
     fields: &[],
     methods: &[],
     process: None,
+    conditions: &[],
     under: &[],
     counts: "",
     shared_by: None,
@@ -45,6 +55,16 @@ const RECEIVED: &[&str] = &["KafkaChannel.receive", "Selector.completedReceives"
 const RECEIVING: &[&str] = &["NetworkReceive.readFrom"];
 pub(crate) const RAISE_HEAP: Advice =
     restart("if it is all needed, raise -Xmx", "若确实都需要，则提高 -Xmx").sets(&[(HEAP, Higher)]);
+
+const BUFFERS: Condition = Consists(&["byte[]"]);
+const MANY_ENTRIES: Condition = Multiplies(&[], 10);
+const MANY_CLIENT_IDS: Condition = Varied(SourceKind::ClientId, 20);
+/// The holder's bytes are the state of its clients, and not some other data beside them.
+const STATE_OF_CLIENTS: Condition = Any(&[In("leaked-clients"), MANY_CLIENT_IDS]);
+/// A connection's own buffers are far smaller than this.
+const IDLE_CONNECTIONS: Condition = EntriesBelow(512 << 10);
+/// The releases that limit what a request may declare.
+const CHECKS_SIZES: &[[u32; 3]] = &[[4, 2, 2], [4, 3, 2], [4, 4, 0]];
 
 const SET: Advice = restart("set {0}", "设置 {0}");
 const LOWER: Advice = restart("lower {0}", "降低 {0}");
@@ -75,10 +95,6 @@ pub(crate) const CLEANER: [&str; 2] = [
     "The log cleaner allocates its whole dedupe buffer at startup, even if no topic is compacted.",
     "日志清理器在启动时一次性分配整个去重缓冲区，即使没有任何主题需要压缩。",
 ];
-const OPEN_CONNECTIONS: [&str; 2] = [
-    "Every open connection keeps buffers on the heap, about 50 KiB with TLS.",
-    "每个打开的连接都在堆上保留缓冲区，使用 TLS 时约 50 KiB。",
-];
 const PURGATORY: &str =
     kafka!("server-common/src/main/java/org/apache/kafka/server/purgatory/DelayedOperationPurgatory");
 /// An unclosed consumer is garbage collected, but its metrics keep its `Selector` and `JmxReporter` alive.
@@ -103,6 +119,7 @@ const fn delayed(names: &'static [&'static str]) -> Population {
 
 const UPLOAD: Cause = Cause {
     id: "tiered-storage-upload",
+    conditions: &[BUFFERS],
     areas: &[Area::Heap, Area::Direct],
     cause: [
         "The tiered-storage plugin failed in an upload, and every concurrent upload holds one buffer.",
@@ -142,33 +159,37 @@ const FLINK: Cause = Cause {
     ..ROW
 };
 
+const OPEN_CLIENTS: Cause = Cause {
+    id: "leaked-clients",
+    areas: &[Area::Threads, Area::Heap, Area::Direct, Area::Native],
+    is_client: true,
+    populations: &[many(200, CLIENTS, 1 << 20, ["Kafka clients", "Kafka 客户端"]).or(Gauge::Clients)],
+    source: kafka!("clients/src/main/java/org/apache/kafka/clients/producer/KafkaProducer"),
+    fields: &[
+        "kafka.common.metrics.",
+        "kafka.common.network.",
+        "kafka.common.telemetry.",
+        "MetricName.*",
+        "kafka.clients.consumer.internals.",
+        "kafka.clients.producer.internals.",
+        "NetworkClient.*",
+    ],
+    process: Some(Process::LeakingClient),
+    conditions: &[STATE_OF_CLIENTS, OpenClients],
+    counts: "Selector",
+    cause: [
+        "Their number suggests a leak: Kafka clients leak their threads, metrics, connections and buffers unless they are closed.",
+        "其数量表明很可能存在泄漏：Kafka 客户端在关闭前一直保留线程、指标、连接和缓冲区。",
+    ],
+    fixes: &[CLOSE_CLIENTS],
+    ..ROW
+};
+
 pub(crate) static CAUSES: &[Cause] = &[
-    Cause {
-        id: "leaked-clients",
-        areas: &[Area::Threads, Area::Heap, Area::Direct, Area::Native],
-        is_client: true,
-        populations: &[many(200, CLIENTS, 1 << 20, ["Kafka clients", "Kafka 客户端"]).or(Gauge::Clients)],
-        source: kafka!("clients/src/main/java/org/apache/kafka/clients/producer/KafkaProducer"),
-        fields: &[
-            "kafka.common.metrics.",
-            "kafka.common.network.",
-            "kafka.common.telemetry.",
-            "MetricName.*",
-            "kafka.clients.consumer.internals.",
-            "kafka.clients.producer.internals.",
-            "NetworkClient.*",
-        ],
-        process: Some(Process::LeakingClient),
-        counts: "Selector",
-        cause: [
-            "Their number suggests a leak: Kafka clients leak their threads, metrics, connections and buffers unless they are closed.",
-            "其数量表明很可能存在泄漏：Kafka 客户端在关闭前一直保留线程、指标、连接和缓冲区。",
-        ],
-        fixes: &[CLOSE_CLIENTS],
-        ..ROW
-    },
+    OPEN_CLIENTS,
     Cause {
         id: "producer-state",
+        conditions: &[Multiplies(&["ProducerStateEntry", "VerificationStateEntry"], 20)],
         populations: &[many(100_000, &["ProducerStateEntry"], 400, ["producer states", "生产者状态"])
             .or(Gauge::ProducerIds)],
         source: kafka!("transaction-coordinator/src/main/java/org/apache/kafka/coordinator/transaction/TransactionLogConfig"),
@@ -189,6 +210,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "groups",
+        conditions: &[Varied(SourceKind::GroupId, 100)],
         populations: &[
             many(
                 100_000,
@@ -222,6 +244,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "transactions",
+        conditions: &[Varied(SourceKind::TransactionalId, 100)],
         populations: &[many(50_000, &["TransactionMetadata"], 500, ["transactional ids", "事务 ID"])],
         source: kafka!("transaction-coordinator/src/main/java/org/apache/kafka/coordinator/transaction/TransactionStateManagerConfig"),
         fields: &["TransactionStateManager.transactionMetadataCache"],
@@ -238,6 +261,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "fetch-sessions",
+        conditions: &[Multiplies(&["FetchSession"], 2)],
         populations: &[many(
             200_000,
             &["CachedPartition", "FetchSession$CachedPartition"],
@@ -256,6 +280,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "replica-fetches",
+        conditions: &[BUFFERS],
         methods: RECEIVING,
         fields: RECEIVED,
         under: &["Fetcher", "BlockingSender", "LeaderEndPoint"],
@@ -269,6 +294,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "requests",
+        conditions: &[BUFFERS],
         methods: RECEIVING,
         fields: &[
             "KafkaChannel.receive",
@@ -296,6 +322,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "remote-reads",
+        conditions: &[BUFFERS],
         shared_by: Some(Sharers::RESPONSES),
         fields: &["DelayedRemoteFetch.*", "RemoteLogReadResult.*"],
         methods: &["RemoteLogManager.read"],
@@ -312,6 +339,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "responses",
+        conditions: &[BUFFERS, Contains("FetchRequest")],
         shared_by: Some(Sharers::RESPONSES),
         fields: &["KafkaChannel.send", "Processor.responseQueue", "Processor.inflightResponses"],
         cause: [
@@ -324,6 +352,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "remote-index-cache",
+        conditions: &[MANY_ENTRIES],
         fields: &["RemoteIndexCache.internalCache", "RemoteIndexCache.expiredIndexes"],
         cause: [
             "The remote index cache keeps an entry for every segment that was read.",
@@ -334,6 +363,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "remote-metadata",
+        conditions: &[MANY_ENTRIES],
         fields: &["RemoteLogMetadataCache.*"],
         cause: [
             "The broker keeps the metadata of every remote segment.",
@@ -350,6 +380,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "produce-purgatory",
+        conditions: &[Multiplies(&["DelayedProduce"], 10)],
         populations: &[delayed(&["DelayedProduce"])],
         source: PURGATORY,
         fields: &["DelayedProduce.*"],
@@ -365,6 +396,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "fetch-purgatory",
+        conditions: &[Multiplies(&["DelayedFetch", "DelayedShareFetch"], 10)],
         populations: &[
             delayed(&["DelayedFetch", "DelayedRemoteFetch", "DelayedShareFetch"]).or(Gauge::PurgatorySize)
         ],
@@ -383,6 +415,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "cleaner",
+        conditions: &[BUFFERS],
         fields: &["SkimpyOffsetMap.bytes"],
         methods: &["SkimpyOffsetMap.<init>"],
         is_fixed: true,
@@ -395,6 +428,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     SPLIT_BATCHES,
     Cause {
         id: "sink-batch",
+        conditions: &[Multiplies(&["SinkRecord"], 2)],
         side: Some(Side::Consumer),
         passes_records: true,
         shared_by: Some(Sharers::TASKS),
@@ -408,6 +442,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "streams-cache",
+        conditions: &[Multiplies(&["LRUNode"], 10)],
         passes_records: true,
         shared_by: Some(Sharers::STREAMS),
         fields: &["ThreadCache.caches", "NamedCache.*"],
@@ -422,6 +457,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "streams-store",
+        conditions: &[Multiplies(&["Bytes", "byte[]"], 10)],
         fields: &[
             "InMemoryKeyValueStore.map",
             "InMemoryWindowStore.segmentMap",
@@ -440,6 +476,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "streams-suppression",
+        conditions: &[Multiplies(&["BufferValue", "BufferKey", "Bytes"], 10)],
         shared_by: Some(Sharers::SUPPRESSIONS),
         fields: &[
             "InMemoryTimeOrderedKeyValueBuffer.index",
@@ -461,6 +498,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "streams-input",
+        conditions: &[Multiplies(&["StampedRecord", "ConsumerRecord"], 2)],
         passes_records: true,
         fields: &["RecordQueue.fifoQueue"],
         cause: [
@@ -473,6 +511,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "streams-iterators",
+        conditions: &[Multiplies(&["Iterator", "IteratorWrapper"], 10)],
         areas: &[Area::Native],
         populations: &[many(
             500,
@@ -502,6 +541,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "source-offsets",
+        conditions: &[Multiplies(&["SubmittedRecord"], 100)],
         fields: &["SubmittedRecords.records"],
         shared_by: Some(Sharers::TASKS),
         cause: [
@@ -523,6 +563,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "coordinator-buffers",
+        conditions: &[BUFFERS],
         fields: &[
             "CoordinatorRuntime$CoordinatorContext.bufferSupplier",
             "CoordinatorRuntime$CoordinatorBatch.buffer",
@@ -552,6 +593,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "metadata-batches",
+        conditions: &[BUFFERS],
         fields: &[
             "BatchMemoryPool.free",
             "BatchBuilder.initialBuffer",
@@ -571,6 +613,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "new-partitions",
+        conditions: &[OnFailedStack],
         methods: &[
             "StripedReplicaPlacer.place",
             "ReplicationControlManager.createPartitions",
@@ -588,6 +631,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "declared-records",
+        conditions: &[OnFailedStack],
         methods: &["DefaultRecord.readFrom"],
         frames: r"\.DefaultRecord\.read|DataLogInputStream\.nextBatch|SnappyInputStream\.hasNextChunk",
         cause: [
@@ -597,13 +641,18 @@ pub(crate) static CAUSES: &[Cause] = &[
         fixes: &[
             restart("upgrade to Kafka 4.2.2, 4.3.2 or 4.4.0, and set {0}", "升级到 Kafka 4.2.2、4.3.2 或 4.4.0，并设置 {0}")
                 .sets(&[("max.decompressed.message.bytes", Transfer)])
-                .costs("larger records are then rejected; a larger heap does not help", "更大的记录将被拒绝；加大堆无济于事"),
+                .costs("larger records are then rejected; a larger heap does not help", "更大的记录将被拒绝；加大堆无济于事")
+                .when(Before(CHECKS_SIZES)),
+            SET.sets(&[("max.decompressed.message.bytes", Transfer)])
+                .costs("larger records are then rejected; a larger heap does not help", "更大的记录将被拒绝；加大堆无济于事")
+                .when(Since(CHECKS_SIZES)),
             CHECK_SIZES,
         ],
         ..IN_BROKER
     },
     Cause {
         id: "declared-fields",
+        conditions: &[Any(&[OnFailedStack, Multiplies(&["RawTaggedField"], 1_000)])],
         frames: r"\.message\.\w+RequestData[\w$]*\.read$|[uU]nknownTaggedField",
         populations: &[many(100_000, &["RawTaggedField"], 64, ["tagged fields", "带标签的字段"])],
         cause: [
@@ -612,13 +661,15 @@ pub(crate) static CAUSES: &[Cause] = &[
         ],
         fixes: &[
             restart("upgrade to Kafka 4.2.2, 4.3.2 or 4.4.0", "升级到 Kafka 4.2.2、4.3.2 或 4.4.0")
-                .costs("a larger heap does not help", "加大堆无济于事"),
+                .costs("a larger heap does not help", "加大堆无济于事")
+                .when(Before(CHECKS_SIZES)),
             CHECK_SIZES,
         ],
         ..IN_BROKER
     },
     Cause {
         id: "large-record",
+        conditions: &[OnFailedStack],
         methods: &["DefaultRecord.readFrom"],
         cause: [
             "A compressed record is allocated at its decompressed size, which no fetch or batch setting limits.",
@@ -633,6 +684,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "connections",
+        conditions: &[IDLE_CONNECTIONS],
         fields: &[
             "Selector.channels",
             "KafkaChannel.*",
@@ -642,7 +694,10 @@ pub(crate) static CAUSES: &[Cause] = &[
         ],
         counts: "KafkaChannel",
         leads_anywhere: true,
-        cause: OPEN_CONNECTIONS,
+        cause: [
+            "Every open connection keeps buffers on the heap, about 50 KiB with TLS.",
+            "每个打开的连接都在堆上保留缓冲区，使用 TLS 时约 50 KiB。",
+        ],
         fixes: &[
             online("set {0}; further clients then wait for a connection", "设置 {0}；更多的客户端须等待连接")
                 .sets(&[("max.connections", Entries)]),
@@ -650,28 +705,17 @@ pub(crate) static CAUSES: &[Cause] = &[
         ],
         ..IN_BROKER
     },
+    // This row only gathers the metrics into one holder. Their cause depends on whose they are.
     Cause {
         id: "metrics",
         fields: &["kafka.common.metrics.", "kafka.common.telemetry.", "MetricName.*"],
         counts: "KafkaMetric",
         leads_anywhere: true,
-        cause: [
-            "Kafka keeps every metric until its owner removes it or it expires.",
-            "Kafka 保留每个指标，直到其所有者将其移除或指标过期。",
-        ],
-        fixes: &[
-            restart(
-                "reduce the number of clients, users, topics or tasks that have metrics",
-                "减少拥有指标的客户端、用户、主题或任务的数量",
-            ),
-            RAISE_HEAP,
-        ],
         ..ROW
     },
     SINK,
     POLLED,
     ONE_POLL,
-    CONNECTIONS_OF_ONE,
     Cause {
         id: "seccomp",
         areas: &[Area::Threads],
@@ -757,6 +801,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "s3-sink",
+        conditions: &[BUFFERS],
         is_client: true,
         frames: r"^io\.confluent\.connect\.s3\.",
         traces: &["io.confluent.connect.s3.", "s3.part.size"],
@@ -774,6 +819,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "debezium-transaction-buffer",
+        conditions: &[Multiplies(&["Event", "Transaction"], 100)],
         is_client: true,
         frames: r"^io\.debezium\.connector\.oracle\.logminer\.",
         cause: [
@@ -789,6 +835,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "oracle-jdbc-buffers",
+        conditions: &[Consists(&["byte[]", "char[]"])],
         is_client: true,
         frames: r"^oracle\.(?:jdbc|sql|net)\.",
         cause: [
@@ -805,6 +852,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "jdbc-result",
+        conditions: &[Multiplies(&["Tuple", "Row", "Packet", "byte[]"], 100)],
         is_client: true,
         frames: r"^(?:com\.mysql|org\.mariadb|org\.postgresql|com\.microsoft\.sqlserver|net\.sourceforge\.jtds)\..*(?:Result[sS]et|readAllResults|nextRow|receiveTuple|TDSCommand\.detach|TDSReader|executeQuery)|\.connect\.jdbc\.source\.",
         traces: &["JdbcSourceConnector"],
@@ -822,6 +870,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "debezium-schemas",
+        conditions: &[Multiplies(&["TableImpl", "TableSchema", "HistoryRecord", "Document"], 100)],
         is_client: true,
         frames: r"^io\.debezium\.relational\.history\.",
         cause: [
@@ -838,6 +887,7 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
     Cause {
         id: "debezium-queue",
+        conditions: &[Multiplies(&["Event", "SourceRecord"], 2)],
         passes_records: true,
         filler: "base.ChangeEventQueue",
         shared_by: Some(Sharers::CHANGE_QUEUES),
@@ -941,8 +991,164 @@ pub(crate) static CAUSES: &[Cause] = &[
     },
 ];
 
-pub(crate) const BLOCKED_SENDS: Cause = Cause {
+/// Rows that say more than the one which the holder's field nominates.
+pub(crate) static SPECIFIC: &[Cause] = &[
+    CLOSED_CLIENTS,
+    FRAMEWORK_CLIENTS,
+    OPEN_CLIENTS,
+    ONE_POLL,
+    GROUP_MEMBERS,
+    CLIENT_METRICS,
+    TOPIC_METRICS,
+    CONNECTIONS_OF_ONE,
+];
+
+/// Rows for what ends with one operation, whichever field has it.
+pub(crate) static OPERATIONS: &[Cause] = &[
+    Cause {
+        id: "one-record",
+        conditions: &[During(Input::Record)],
+        cause: ["One record needs this memory, and nothing is kept after it.", "这些内存是单条记录所需，处理完后不会保留。"],
+        fixes: &[restart(
+            "make the producer send smaller records; to get this one through {method}, raise -Xmx",
+            "让生产者发送更小的记录；若要让这条记录通过 {method}，则提高 -Xmx",
+        )
+        .sets(&[(HEAP, Higher)])],
+        ..ROW
+    },
+    Cause {
+        id: "one-batch",
+        conditions: &[During(Input::Batch)],
+        cause: [
+            "One call of a connector's task needs this memory, and nothing is kept after it.",
+            "这些内存是连接器任务的单次调用所需，调用结束后不会保留。",
+        ],
+        fixes: &[restart(
+            "lower the connector's batch size, so that {method} handles less data at once; if it is all needed, raise -Xmx",
+            "降低连接器的批次大小，使 {method} 每次处理更少的数据；若确实都需要，则提高 -Xmx",
+        )
+        .sets(&[(HEAP, Higher)])],
+        ..ROW
+    },
+    Cause {
+        id: "one-request",
+        conditions: &[During(Input::Request)],
+        cause: ["One request needs this memory, and nothing is kept after it.", "这些内存是单个请求所需，处理完后不会保留。"],
+        fixes: &[restart(
+            "make the client ask for less in one request; to get this one through {method}, raise -Xmx",
+            "让客户端减少单个请求的内容；若要让这个请求通过 {method}，则提高 -Xmx",
+        )
+        .sets(&[(HEAP, Higher)])],
+        ..ROW
+    },
+];
+
+/// Rows for a field that no row lists.
+pub(crate) static GENERAL: &[Cause] = &[
+    BLOCKED_SENDS,
+    EXECUTOR,
+    VIRTUAL_THREADS,
+    JVM_TABLE,
+    SOURCE_BATCH,
+    SINK,
+    POLLED,
+    PER_THREAD,
+    LEAK_IN_KAFKA,
+];
+
+/// What the report says besides the facts if no row fits.
+pub(crate) static UNEXPLAINED: Cause = Cause {
+    id: "unknown",
+    cause: ["The cause is not one that the doctor knows.", "这不是 doctor 已知的原因。"],
+    fixes: &[
+        restart(
+            "reduce the load that fills {field}, or upgrade if Kafka's issues report a leak in it; if it is all needed, raise -Xmx",
+            "减少填充 {field} 的负载，或在 Kafka 的问题列表中有其泄漏报告时升级；若确实都需要，则提高 -Xmx",
+        )
+        .sets(&[(HEAP, Higher)])
+        .when(Holder(OfKafka)),
+        restart(
+            "find the code that adds to {field}; the stack and the largest classes may show it",
+            "找出向 {field} 添加内容的代码；堆栈和最大的类可作线索",
+        )
+        .when(Holder(OfJdk)),
+        restart(
+            "bound {field}, or remove its entries when they are no longer needed",
+            "限制 {field} 的大小，或及时移除不再需要的条目",
+        )
+        .when(Holder(Not(&Any(&[OfKafka, OfJdk, OnFailedStack])))),
+        restart(
+            "bound {field}, or remove its entries when they are no longer needed; if one call of {method} builds it, give \
+             that call less input",
+            "限制 {field} 的大小，或及时移除不再需要的条目；若它由 {method} 的单次调用生成，则减少该调用的输入",
+        )
+        .when(Holder(All(&[OnFailedStack, Not(&Any(&[OfKafka, OfJdk]))]))),
+        RAISE_HEAP.when(Holder(Not(&OfKafka))),
+    ],
+    ..ROW
+};
+
+const CLOSED_CLIENTS: Cause = Cause {
+    id: "closed-clients",
+    conditions: &[STATE_OF_CLIENTS, ClosedClients],
+    cause: ["Clients stay on the heap although they were closed.", "客户端虽已关闭，却仍留在堆上。"],
+    fixes: &[
+        restart("reuse one client instead of creating new ones", "复用同一个客户端，而不是不断新建"),
+        restart(
+            "make {keeper} release closed clients; if it is a library's, upgrade or remove that library",
+            "让 {keeper} 释放已关闭的客户端；若它属于第三方库，则升级或移除该库",
+        )
+        .when(Holder(HasKeeper)),
+    ],
+    ..ROW
+};
+
+const FRAMEWORK_CLIENTS: Cause = Cause {
+    id: "leaked-clients",
+    conditions: &[STATE_OF_CLIENTS, OpenClients, Framework],
+    cause: ["The number of open clients suggests a leak.", "打开的客户端数量表明很可能存在泄漏。"],
+    fixes: &[
+        restart(
+            "upgrade {framework}, which keeps the clients; if the application keeps creating its factories, containers or \
+             instances, reuse or stop those",
+            "升级持有这些客户端的 {framework}；若应用在不断创建它的工厂、容器或实例，则复用或停止它们",
+        )
+        .when(Holder(HasKeeper)),
+        restart(
+            "upgrade {framework} if it creates the clients; if the application creates them or their factories, reuse or close those",
+            "若客户端由 {framework} 创建，则将其升级；若客户端或其工厂由应用创建，则复用或关闭它们",
+        )
+        .when(Holder(Not(&HasKeeper))),
+    ],
+    ..ROW
+};
+
+const GROUP_MEMBERS: Cause = Cause {
+    id: "group-members",
+    conditions: &[In("groups"), Multiplies(&["MemberMetadata", "GroupMember"], 100)],
+    cause: [
+        "The coordinator keeps every member of a group until its session or the rebalance ends.",
+        "协调器保留消费组的每个成员，直到其会话或再均衡结束。",
+    ],
+    fixes: &[
+        SET.sets(&[("group.max.size", EntriesOfOne)])
+            .costs("a group then rejects further members", "此后消费组会拒绝更多的成员")
+            .when(Holder(Not(&NEW_PROTOCOL))),
+        SET.sets(&[("group.consumer.max.size", EntriesOfOne)])
+            .costs("a group then rejects further members", "此后消费组会拒绝更多的成员")
+            .when(Holder(NEW_PROTOCOL)),
+        online(
+            "find the clients that keep joining as new members, and upgrade or stop them",
+            "找出不断以新成员身份加入的客户端，并将其升级或停止",
+        ),
+    ],
+    ..ROW
+};
+const NEW_PROTOCOL: Condition = Multiplies(&["ConsumerGroupMember"], 1);
+
+const BLOCKED_SENDS: Cause = Cause {
     id: "blocked-sends",
+    conditions: &[WaitsForProducer],
     cause: [
         "The producer blocks while the brokers do not take its records, so later sends queue up outside buffer.memory.",
         "Broker 不接收记录时生产者会阻塞，之后的发送便在 buffer.memory 之外排队。",
@@ -958,8 +1164,9 @@ pub(crate) const BLOCKED_SENDS: Cause = Cause {
     ..ROW
 };
 
-pub(crate) const EXECUTOR: Cause = Cause {
+const EXECUTOR: Cause = Cause {
     id: "executor-queue",
+    conditions: &[Field("ThreadPoolExecutor.workQueue"), Not(&Contains("ScheduledFutureTask"))],
     cause: [
         "Tasks are submitted to an executor faster than it runs them.",
         "向线程池提交任务的速度快于其执行速度。",
@@ -975,8 +1182,9 @@ pub(crate) const EXECUTOR: Cause = Cause {
     ..ROW
 };
 
-pub(crate) const VIRTUAL_THREADS: Cause = Cause {
+const VIRTUAL_THREADS: Cause = Cause {
     id: "virtual-threads",
+    conditions: &[Field("jdk.internal.vm.Continuation.tail"), Multiplies(&["Continuation"], 2)],
     cause: [
         "Virtual threads keep their stacks in the heap while they wait.",
         "虚拟线程在等待期间把栈保存在堆中。",
@@ -991,8 +1199,9 @@ pub(crate) const VIRTUAL_THREADS: Cause = Cause {
     ..ROW
 };
 
-pub(crate) const SINK: Cause = Cause {
+const SINK: Cause = Cause {
     id: "sink-buffer",
+    conditions: &[Multiplies(&["SinkRecord"], 1)],
     passes_records: true,
     is_client: true,
     populations: &[many(
@@ -1026,9 +1235,13 @@ pub(crate) const SINK: Cause = Cause {
     ..ROW
 };
 
-pub(crate) const CONNECTIONS_OF_ONE: Cause = Cause {
+const CONNECTIONS_OF_ONE: Cause = Cause {
     id: "connections",
-    cause: OPEN_CONNECTIONS,
+    conditions: &[In("connections"), IDLE_CONNECTIONS, OneSource],
+    cause: [
+        "One address has most of the open connections, and each keeps buffers on the heap, about 50 KiB with TLS.",
+        "多数打开的连接来自同一个地址，每个连接都在堆上保留缓冲区，使用 TLS 时约 50 KiB。",
+    ],
     fixes: &[
         online(
             "set {0}; further connections from an address are then refused",
@@ -1041,8 +1254,9 @@ pub(crate) const CONNECTIONS_OF_ONE: Cause = Cause {
     ..ROW
 };
 
-pub(crate) const CLIENT_METRICS: Cause = Cause {
+const CLIENT_METRICS: Cause = Cause {
     id: "metrics",
+    conditions: &[InBroker, QuotaMetrics, MANY_CLIENT_IDS],
     cause: [
         "Every client id has its own metrics. A broker with quotas keeps them for an hour after the last request.",
         "每个客户端 ID 都有自己的指标。设有配额的 Broker 在最后一次请求之后仍保留一小时。",
@@ -1054,18 +1268,9 @@ pub(crate) const CLIENT_METRICS: Cause = Cause {
     ..ROW
 };
 
-pub(crate) const METRICS_OF_CLIENTS: Cause = Cause {
+const TOPIC_METRICS: Cause = Cause {
     id: "metrics",
-    cause: [
-        "Every client has its own metrics, which leak unless the client is closed.",
-        "每个客户端都有自己的指标，客户端不关闭，这些指标就会泄漏。",
-    ],
-    fixes: &[CLOSE_CLIENTS],
-    ..ROW
-};
-
-pub(crate) const TOPIC_METRICS: Cause = Cause {
-    id: "metrics",
+    conditions: &[In("metrics"), Not(&InBroker), Varied(SourceKind::Topic, 20)],
     cause: [
         "A client has metrics for each topic that it uses, and may keep them until it is closed.",
         "客户端为用到的每个主题保存指标，且可能一直保留到关闭。",
@@ -1080,28 +1285,9 @@ pub(crate) const TOPIC_METRICS: Cause = Cause {
     ..ROW
 };
 
-pub(crate) const SINK_STATE: Cause = Cause {
-    id: "sink-state",
-    shared_by: Some(Sharers::TASKS),
-    cause: [
-        "This is a sink task's own state and not Connect's records, so it may be a leak in the connector.",
-        "这是 Sink 任务自己的状态，而非 Connect 的记录，可能是连接器的泄漏。",
-    ],
-    fixes: &[
-        restart(
-            "make the connector bound {field}, or remove its entries when they are no longer needed",
-            "让连接器限制 {field} 的大小，或及时移除不再需要的条目",
-        ),
-        online(
-            "if it buffers output, lower the connector's batch, flush or part size",
-            "若它缓冲的是输出，则降低连接器的批次、刷写或分片大小",
-        ),
-    ],
-    ..ROW
-};
-
-pub(crate) const JVM_TABLE: Cause = Cause {
+const JVM_TABLE: Cause = Cause {
     id: "jvm-table",
+    conditions: &[JvmTable],
     is_fixed: true,
     cause: [
         "The JDK keeps this table for the application's classes and jars.",
@@ -1115,24 +1301,9 @@ pub(crate) const JVM_TABLE: Cause = Cause {
     ..ROW
 };
 
-pub(crate) const IN_JDK: Cause = Cause {
-    id: "unknown",
-    cause: [
-        "The dump does not show which field of the application it belongs to.",
-        "转储看不出它属于应用的哪个字段。",
-    ],
-    fixes: &[
-        restart(
-            "find the code that adds to {field}; the stack and the largest classes may show it",
-            "找出向 {field} 添加内容的代码；堆栈和最大的类可作线索",
-        ),
-        RAISE_HEAP,
-    ],
-    ..ROW
-};
-
-pub(crate) const POLLED: Cause = Cause {
+const POLLED: Cause = Cause {
     id: "polled-records",
+    conditions: &[Multiplies(&["ConsumerRecord", "ConsumerRecords"], 1)],
     passes_records: true,
     is_client: true,
     populations: &[many(5_000, &["ConsumerRecord"], RECORD_BYTES, ["ConsumerRecords", "ConsumerRecord"])],
@@ -1151,8 +1322,12 @@ pub(crate) const POLLED: Cause = Cause {
     ..ROW
 };
 
-pub(crate) const ONE_POLL: Cause = Cause {
+const ONE_POLL: Cause = Cause {
     id: "poll-result",
+    conditions: &[
+        Multiplies(&["ConsumerRecord"], 2),
+        Any(&[Single("ConsumerRecords"), Field(".kafka.clients.consumer.internals.")]),
+    ],
     filler: "consumer.KafkaConsumer",
     side: Some(Side::Consumer),
     passes_records: true,
@@ -1165,8 +1340,9 @@ pub(crate) const ONE_POLL: Cause = Cause {
     ..ROW
 };
 
-pub(crate) const PER_THREAD: Cause = Cause {
+const PER_THREAD: Cause = Cause {
     id: "unknown",
+    conditions: &[PerThread],
     cause: ["Each thread of a pool keeps its own.", "线程池中的每个线程各保留一份。"],
     fixes: &[
         restart("set {0}; the broker then does less work in parallel", "设置 {0}；Broker 的并行度会随之降低")
@@ -1176,38 +1352,9 @@ pub(crate) const PER_THREAD: Cause = Cause {
     ..ROW
 };
 
-pub(crate) const IN_KAFKA: Cause = Cause {
-    id: "unknown",
-    cause: [
-        "The doctor knows no setting that limits this part of Kafka.",
-        "没有已知的配置可以限制 Kafka 的这一部分。",
-    ],
-    fixes: &[restart(
-        "reduce the load that fills {field}, or upgrade if Kafka's issues report a leak in it; if it is all needed, raise -Xmx",
-        "减少填充 {field} 的负载，或在 Kafka 的问题列表中有其泄漏报告时升级；若确实都需要，则提高 -Xmx",
-    )
-    .sets(&[(HEAP, Higher)])],
-    ..ROW
-};
-
-pub(crate) const UNKNOWN: Cause = Cause {
-    id: "unknown",
-    cause: [
-        "The holder is not part of Kafka, so no Kafka setting limits it.",
-        "持有者不属于 Kafka，Kafka 的配置限制不了它。",
-    ],
-    fixes: &[
-        restart(
-            "bound {field}, or remove its entries when they are no longer needed",
-            "限制 {field} 的大小，或及时移除不再需要的条目",
-        ),
-        RAISE_HEAP,
-    ],
-    ..ROW
-};
-
 pub(crate) const FETCHES: Cause = Cause {
         id: "consumer-fetches",
+        conditions: &[BUFFERS],
         side: Some(Side::Consumer),
         passes_records: true,
         methods: RECEIVING,
@@ -1243,6 +1390,7 @@ pub(crate) const FETCHES: Cause = Cause {
 
 pub(crate) const PRODUCER_BUFFER: Cause = Cause {
     id: "producer-buffer",
+    conditions: &[Any(&[BUFFERS, Multiplies(&["ProducerBatch", "Thunk"], 1)])],
     side: Some(Side::Producer),
     passes_records: true,
     shared_by: Some(Sharers::PRODUCERS),
@@ -1286,8 +1434,9 @@ pub(crate) const SPLIT_BATCHES: Cause = Cause {
     ..ROW
 };
 
-pub(crate) const SOURCE_BATCH: Cause = Cause {
+const SOURCE_BATCH: Cause = Cause {
     id: "source-batch",
+    conditions: &[FilledByTask, Multiplies(&["SourceRecord"], 2)],
     passes_records: true,
     shared_by: Some(Sharers::TASKS),
     cause: [
@@ -1301,8 +1450,9 @@ pub(crate) const SOURCE_BATCH: Cause = Cause {
     ..ROW
 };
 
-pub(crate) const LEAK_IN_KAFKA: Cause = Cause {
+const LEAK_IN_KAFKA: Cause = Cause {
     id: "unknown",
+    conditions: &[OfKafka, Not(&OnFailedStack), Not(&Multiplies(&["Record"], 1)), OutgrowsOwners],
     cause: [
         "This is a leak in Kafka: the collection has far more entries than the process has owners, partitions or connections for.",
         "这是 Kafka 中的泄漏：该集合的条目数远多于进程中的所有者、分区和连接。",

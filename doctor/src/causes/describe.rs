@@ -1,7 +1,7 @@
-//! Describes a holder of the heap in sentences: its size, its entries, and the threads that drain it.
+//! Describes a holder of the heap in sentences: its size, its measured facts, and the threads that drain it.
 
 use crate::format::{bytes, percent, size};
-use crate::graph::{Holder, SourceKind, Sources, Workers, short, short_step};
+use crate::graph::{Clients, FailedThread, Holder, OnStack, SourceKind, Sources, Workers, short, short_step};
 use crate::heap::naming::is_jdk;
 use crate::language::{Text, text};
 use crate::pattern::pattern;
@@ -46,8 +46,106 @@ pub(crate) fn describe(holder: &Holder, live_bytes: u64) -> Text {
     )
 }
 
+/// The measured facts of a holder, each as a sentence. They do not depend on its row.
+pub(crate) fn facts(holder: &Holder, failed: Option<&FailedThread>) -> Vec<Text> {
+    let owner = holder
+        .owner
+        .as_ref()
+        .map(named)
+        .map(|name| text!("It belongs to the {name}.", "它属于{name}。"; name));
+    let is_named = holder.within.is_some() || holder.owner.is_some();
+    let sample = holder.sources.as_ref().filter(|all| all.examined > 1 || !is_named);
+    let metrics = holder.metric_group.as_ref().map(|group| {
+        text!("The largest group of these metrics is \"{group}\".", "这些指标中最大的一组是 \"{group}\"。")
+    });
+    let stack = holder.on_stack.as_ref().zip(failed).map(|(place, thread)| on_stack(place, thread));
+    // What ends with an operation is explained by that operation, whatever it consists of.
+    let (first, last) = if holder.operation().is_some() { (stack, None) } else { (None, stack) };
+    let (source, clients) = (sample.and_then(main_source), clients(&holder.clients));
+    let all =
+        [first, clients, descent(holder), owner, source, metrics, waiting(holder), nested(holder), last];
+    all.into_iter().flatten().collect()
+}
+
+/// Says which entry has most of the bytes, and what multiplies in it.
+fn descent(holder: &Holder) -> Option<Text> {
+    let (entry, inner) = holder.levels.descent()?;
+    let entry = match holder.within.as_ref().map(named) {
+        Some(name) => text!("The {name}", "{name} "; name),
+        None if entry.are_entries => text!("One {class}", "一个 {class} ", class = short(&entry.class)),
+        None => return None,
+    };
+    Some(text!(
+        "{entry} has most of the bytes: {count} × {class} in {field}.",
+        "{entry}占了大部分字节：{field} 中的 {count} 个 {class}。",
+        count = bytes(inner.count),
+        class = short(&inner.class),
+        field = short_step(&inner.field); entry
+    ))
+}
+
+/// Says what multiplies in each of several entries.
+fn nested(holder: &Holder) -> Option<Text> {
+    let (outer, inner) =
+        holder.levels.inside.first().filter(|first| first.is_spread).zip(holder.levels.inner())?;
+    Some(text!(
+        "Below each {outer}, {field} has about {each} × {class}.",
+        "每个 {outer} 之下的 {field} 约有 {each} 个 {class}。",
+        outer = short(&outer.class),
+        field = short_step(&inner.field),
+        each = bytes(inner.each),
+        class = short(&inner.class)
+    ))
+}
+
+fn clients(clients: &Clients) -> Option<Text> {
+    let (open, closed) = (bytes(clients.open), bytes(clients.closed));
+    let state = text!(
+        "It has {open} open and {closed} closed clients",
+        "其中的客户端有 {open} 个打开、{closed} 个已关闭"
+    );
+    let keeper = match (clients.keeper.as_deref().map(short_step), clients.framework) {
+        (Some(field), Some(framework)) => {
+            text!("; {framework} keeps them in {field}", "；{framework} 把它们保存在 {field} 中")
+        }
+        (Some(field), None) => text!("; {field} keeps them", "；它们由 {field} 持有"),
+        (None, Some(framework)) => text!(
+            "; no field refers to them, and {framework} may have created them",
+            "；没有字段引用它们，它们可能由 {framework} 创建"
+        ),
+        (None, None) => "".into(),
+    };
+    (clients.open + clients.closed > 1).then(|| text!("{state}{keeper}.", "{state}{keeper}。"; state, keeper))
+}
+
+fn on_stack(place: &OnStack, thread: &FailedThread) -> Text {
+    let method = short_step(&place.method);
+    let input =
+        working_on(thread).map_or("".into(), |input| text!(", for {input}", "，当时在处理{input}"; input));
+    text!(
+        "Only the failed thread holds it, in {method}{input}.",
+        "只有失败的线程持有它，位于 {method}{input}。"; input
+    )
+}
+
+/// The input of the failed thread, as in `the topic "orders", connector "archive" and a record of 5 MiB`.
+pub(crate) fn working_on(thread: &FailedThread) -> Option<Text> {
+    let names: Vec<_> = thread.subjects.iter().map(named).collect();
+    let names = (!names.is_empty())
+        .then(|| Text::join(&names, ", ", "、"))
+        .map(|names| text!("the {names}", "{names}"; names));
+    let record = thread.record.map(|(record_bytes, place)| match (size(record_bytes), place) {
+        (size, Some([partition, offset])) => text!(
+            "a record of {size} (partition {partition}, offset {offset})",
+            "一条 {size} 的记录（分区 {partition}，位移 {offset}）"
+        ),
+        (size, None) => text!("a record of {size}", "一条 {size} 的记录"),
+    });
+    names.into_iter().chain(record).reduce(|names, record| Text::join([&names, &record], " and ", "的"))
+}
+
 /// Says what the threads that drain a queue were waiting for.
-pub(crate) fn waiting(holder: &Holder) -> Option<Text> {
+fn waiting(holder: &Holder) -> Option<Text> {
     let Workers { count, name, stack } = holder.workers.as_ref()?;
     let top = stack.iter().take_while(|method| is_jdk(method));
     let is_in = |methods: &regex::Regex| top.clone().any(|method| methods.is_match(method));
@@ -88,6 +186,9 @@ pub(crate) fn source_kind(kind: SourceKind) -> (&'static str, Text) {
         SourceKind::Store => ("store", text!("store", "状态存储")),
         SourceKind::Connector => ("connector", text!("connector", "连接器")),
         SourceKind::User => ("user", text!("user", "用户")),
+        SourceKind::Thread => ("thread", text!("thread", "线程")),
+        SourceKind::Task => ("task", text!("task", "任务")),
+        SourceKind::Node => ("node", text!("node", "节点")),
     }
 }
 
@@ -105,7 +206,7 @@ pub(crate) fn path(holder: &Holder) -> Vec<String> {
 }
 
 /// Names the topic, client or group that has most of a holder's examined entries.
-pub(crate) fn main_source(sources: &Sources) -> Option<Text> {
+fn main_source(sources: &Sources) -> Option<Text> {
     let first = sources.largest.first().filter(|first| first.entries * 2 >= sources.examined)?;
     let name = named(&(sources.kind, first.name.clone()));
     Some(text!("Most entries are for the {name}.", "多数条目属于{name}。"; name))

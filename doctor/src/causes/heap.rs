@@ -85,6 +85,18 @@ impl<'a> Measured<'a> {
     }
 
     pub(crate) fn suspect(&self) -> Option<&'a Holder> {
+        // In a dump that ends early, a holder can stand out merely because the others are missing.
+        let all = self.holders.live_bytes.saturating_add(self.missing_bytes());
+        self.outstanding().filter(|holder| self.heap.is_complete || holder.bytes >= all / LEAST_SHARE)
+    }
+
+    /// The part of the heap that a dump has lost. If the heap's size is unknown, it is at least as large as the file.
+    pub(crate) fn missing_bytes(&self) -> u64 {
+        let all = self.max_bytes.unwrap_or(self.heap.size_bytes);
+        if self.heap.is_complete { 0 } else { self.holders.free_bytes(all) }
+    }
+
+    fn outstanding(&self) -> Option<&'a Holder> {
         let Holders { largest, live_bytes, .. } = self.holders;
         // A buffer for which threads wait has reached its bound, so what grows is the queue in front of it.
         let unbounded = largest.iter().find(|holder| !is_fixed(holder) && holder.key() != "producer-buffer");
@@ -105,9 +117,7 @@ impl<'a> Measured<'a> {
         let first = first.map(|first| {
             growing.find(|other| other.was_growing && other.bytes >= first.bytes / 2).unwrap_or(first)
         });
-        // The missing part of a dump may contain larger holders.
-        let all = if self.heap.is_complete { *live_bytes } else { self.heap.size_bytes };
-        first.or(largest.first().filter(|first| first.bytes >= all / LEAST_SHARE))
+        first.or(largest.first().filter(|first| first.bytes >= live_bytes / LEAST_SHARE))
     }
 
     /// Whether the failed allocation explains the failure better than any holder does.

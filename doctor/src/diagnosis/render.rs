@@ -19,20 +19,21 @@ use crate::terminal::{LABEL, labelled, wrap};
 
 /// The most items that one caveat lists in the report's summary.
 const MAX_ITEMS: usize = 8;
-/// The most lines of the cause in the short report, on a terminal of the default width.
-const CAUSE_LINES: usize = 3;
+/// The most lines of the cause and of a fix's cost in the short report, on a terminal of the default width.
+const BRIEF_LINES: usize = 3;
 
 impl Diagnosis {
     /// Renders the short report: what failed, the cause, fix 1 with its cost, and what limits the verdict.
     #[doc(hidden)]
     pub fn brief_text(&self, layout: Layout) -> String {
         let severity = self.headline.severity.filter(|_| !self.is_inconclusive);
-        let why = self.headline.why.as_ref().map(|why| shortened(&layout.say(why)).into());
+        let why = self.headline.why.as_ref().map(|why| short_cause(&layout.say(why)).into());
         let mut out = headline_text(&Headline { severity, why, cure: None, ..self.headline.clone() }, layout);
         let first = self.fixes.first();
         // A capture ends no failure, so the fix for the best candidate follows it.
         let shown = 1 + usize::from(first.is_some_and(|fix| self.data.subject(fix) == CAPTURE));
-        let cost = first.filter(|fix| !self.data.rejects_traffic(fix)).and_then(|fix| fix.caution.clone());
+        let cost = first.filter(|fix| !self.data.rejects_traffic(fix)).and_then(|fix| fix.caution.as_ref());
+        let cost = cost.map(|cost| Text::from(shortened(&layout.say(cost), pattern!("; |；"))));
         // Missing evidence matters first while the cause is open, and not at all once it is known.
         let is_open = self.headline.why.as_ref().is_none_or(is_unconfirmed);
         let more = match self.fixes.len() {
@@ -224,19 +225,24 @@ fn brief(fix: &Remedy, data: &Fixes) -> Text {
     )
 }
 
-/// As many sentences or list items of a cause as fit in [`CAUSE_LINES`]. A doubt about the cause comes first.
-fn shortened(cause: &str) -> String {
+/// As many sentences or list items of a cause as fit. A doubt about the cause comes first.
+fn short_cause(cause: &str) -> String {
     let cause =
         &cause[pattern!("Unconfirmed|未经(?:数据)?证实").find(cause).map_or(0, |doubt| doubt.start())..];
-    let ends = pattern!(r"\. |。|; \(|；（").find_iter(cause).map(|end| (end.start(), end.as_str()));
+    shortened(cause, pattern!(r"\. |。|; \(|；（"))
+}
+
+/// As many parts of a text as fit in [`BRIEF_LINES`], but at least the first. `ends` separates them.
+fn shortened(whole: &str, ends: &regex::Regex) -> String {
+    let ends = ends.find_iter(whole).map(|end| (end.start(), end.as_str()));
     let texts = ends.map(|(end, mark)| match mark {
-        ". " | "。" => cause[..end].to_owned() + mark.trim_end(),
-        _ => format!("{} …", &cause[..end]),
+        ". " | "。" => whole[..end].to_owned() + mark.trim_end(),
+        _ => format!("{} …", &whole[..end]),
     });
-    let mut texts = texts.chain([cause.to_owned()]);
+    let mut texts = texts.chain([whole.to_owned()]);
     let first = texts.next().unwrap_or_default();
     texts
-        .take_while(|text| wrap(text, Layout::default().width - LABEL).len() <= CAUSE_LINES)
+        .take_while(|text| wrap(text, Layout::default().width - LABEL).len() <= BRIEF_LINES)
         .last()
         .unwrap_or(first)
 }

@@ -43,6 +43,18 @@ impl ThreadRole {
         }
     }
 
+    /// The broker's settings for the number of these threads and for the size of their transfers.
+    pub(crate) fn settings(&self) -> Option<[&'static str; 2]> {
+        Some(match self {
+            Self::Network => ["num.network.threads", "socket.request.max.bytes"],
+            Self::RequestHandler => ["num.io.threads", "message.max.bytes"],
+            Self::ReplicaFetcher => ["num.replica.fetchers", "replica.fetch.response.max.bytes"],
+            Self::RemoteLogReader => ["remote.log.reader.threads", "fetch.max.bytes"],
+            Self::LogCleaner => ["log.cleaner.threads", "log.cleaner.io.buffer.size"],
+            Self::Raft | Self::Other => return None,
+        })
+    }
+
     /// The role that a stack frame or a logger's name indicates.
     pub fn of_frame(frame: &str) -> Option<Self> {
         [

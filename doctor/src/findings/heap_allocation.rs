@@ -3,7 +3,7 @@
 use super::client_response::{check_protocol, wrong_protocol};
 use super::{Fix, Text, decode_size, exact, fixes, human, known_cause, text};
 use crate::catalog::{Area, Process, is_kafka};
-use crate::causes::describe::named;
+use crate::causes::describe::working_on;
 use crate::causes::heap::{Measured, as_logged};
 use crate::causes::response::{Response, response};
 use crate::fixes::explanation::Explanation;
@@ -16,8 +16,8 @@ use crate::pattern::pattern;
 const LEAST_TEXT_BYTES: u64 = u32::from_be_bytes([b' ', 0, 0, 0]) as u64;
 
 fn subject(thread: &FailedThread) -> Option<Explanation> {
-    let name = named(thread.subject.as_ref()?);
-    Some(Explanation::says(text!("The thread was working for the {name}.", "该线程当时在处理{name}。"; name)))
+    let name = working_on(thread)?;
+    Some(Explanation::says(text!("The thread was working for {name}.", "该线程当时在处理{name}。"; name)))
 }
 
 /// Explains a requested size that is really the start of another protocol. That is the cause however full the heap was.

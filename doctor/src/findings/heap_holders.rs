@@ -2,7 +2,7 @@
 
 use super::{Draft, Fix, Model, Proof, Severity, Text, exact, fixes, heap_allocation, human, text};
 use crate::catalog::is_kafka;
-use crate::causes::describe::{describe, main_source, named, path, sources, waiting};
+use crate::causes::describe::{describe, facts, path, sources};
 use crate::causes::heap::{LEAST_SHARE, Measured, RESERVE_BYTES, is_fixed, may_be_constant};
 use crate::causes::response::{Response, response};
 use crate::evidence::OutOfMemory;
@@ -141,17 +141,13 @@ impl Measured<'_> {
                 "转储看不出是谁持有其中 {size} 的对象。",
                 size = human(lost.bytes)
             );
-            let fix = text!(
-                "get a complete heap dump: give -XX:HeapDumpPath enough space, and the JVM enough time before it is killed",
-                "获取完整的堆转储：为 -XX:HeapDumpPath 留足空间，并在终止 JVM 之前留足时间"
-            );
-            return Explanation::new(cause, vec![Fix::new(fix, false)])
+            return Explanation::new(cause, vec![fixes::complete_dump()])
                 .and(lost.sources.as_ref().map(sources).map(Explanation::says));
         }
         if !self.heap.is_complete {
             return Explanation::new(
-                text!("The dump shows no holder.", "转储中看不出持有者。"),
-                vec![fixes::inspect_heap()],
+                text!("The dump ends before it shows a holder.", "转储在显示出持有者之前就结束了。"),
+                vec![fixes::complete_dump()],
             );
         }
         let cause = text!(
@@ -173,20 +169,15 @@ impl Measured<'_> {
     }
 
     fn by_holder(&self) -> Explanation {
-        let Holders { largest, live_bytes, configuration, .. } = self.holders;
+        let Holders { largest, live_bytes, configuration, failed_thread, .. } = self.holders;
         let Some(first) = self.suspect().filter(|first| !first.is_lost()) else {
             return self.without_suspect();
         };
-        let owner = first
-            .owner
-            .as_ref()
-            .map(named)
-            .map(|name| text!("It belongs to the {name}.", "它属于{name}。"; name));
         let sample = first.sources.as_ref().filter(|all| all.examined > 1 || first.owner.is_none());
-        let mut found = [owner, sample.and_then(main_source), waiting(first)]
+        let mut found = facts(first, failed_thread.as_ref())
             .into_iter()
-            .fold(sizing::of(self, first.row(), Some(first)), |all, sentence| {
-                all.and(sentence.map(Explanation::says))
+            .fold(sizing::of(self, first.row(), Some(first)), |all, fact| {
+                all.and(Some(Explanation::says(fact)))
             })
             .and(heap_allocation::filler(self, first));
         let release = configuration
@@ -204,7 +195,9 @@ impl Measured<'_> {
             // A further holder contributes only its best fix, and only if it is in the table of known holders.
             let mut fixes = sizing::of(self, other.row(), Some(other)).remedies;
             let is_in_first = other.row().passes_records && first.row().passes_records;
-            fixes.truncate(usize::from(other.known.is_some() && !first.waits_for_producer() && !is_in_first));
+            fixes.truncate(usize::from(
+                other.known.and(other.fitting_row()).is_some() && !first.waits_for_producer() && !is_in_first,
+            ));
             found = found.and(Some(Explanation::new(
                 text!("{field} holds another {share} %.", "{field} 另占 {share} %。"),
                 fixes,
@@ -225,7 +218,18 @@ impl Measured<'_> {
             found.evidence.push(self.proof(text!("{path}: {bytes} bytes", "{path}：{bytes} 字节")));
         }
         let fixed = if is_fixed(first) { 0 } else { self.fixed_bytes() };
-        if first.bytes >= live_bytes.saturating_sub(fixed) / 3 {
+        if self.missing_bytes() > first.bytes {
+            let caveat = text!(
+                "Unconfirmed: the dump ends too early, and its missing part may have a larger holder. A candidate:",
+                "未经证实：转储过早结束，缺失的部分可能有更大的持有者。候选原因："
+            );
+            return Explanation::new(caveat, vec![fixes::complete_dump()]).and(Some(found));
+        }
+        // The variables of one operation may appear as several holders.
+        let is_same = |other: &&Holder| first.operation().is_some() && other.operation() == first.operation();
+        let held_bytes =
+            largest.iter().filter(is_same).map(|other| other.bytes).sum::<u64>().max(first.bytes);
+        if held_bytes >= live_bytes.saturating_sub(fixed) / 3 {
             return found;
         }
         let caveat = text!(

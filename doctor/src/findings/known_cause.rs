@@ -1,6 +1,7 @@
 //! Finds a row of the table of causes without a holder: by the number of its objects, by a stack, or by its words.
 
 use super::{Draft, Fix, Proof, Severity, exact, human, text};
+use crate::catalog::condition::Condition;
 use crate::catalog::{Area, CAUSES, Cause, Population, RECORD_BYTES, counted_as};
 use crate::evidence::{ClassRow, Gauge, MemoryKind, OutOfMemory, Sign};
 use crate::fixes::explanation::{Explanation, Share, weigh};
@@ -20,7 +21,12 @@ const STRING_ARRAYS: u64 = 100_000;
 
 /// Whether a known owner can explain this memory area.
 fn applies(model: &Model<'_>, owner: &Cause, area: Area) -> bool {
-    owner.areas.contains(&area) && !(owner.is_client && model.is_broker())
+    let are_closed = || {
+        let mut holders = model.holders().into_iter().flat_map(|holders| &holders.largest);
+        owner.conditions.contains(&Condition::OpenClients)
+            && holders.any(|it| it.meets(&Condition::ClosedClients))
+    };
+    owner.areas.contains(&area) && !(owner.is_client && model.is_broker()) && !are_closed()
 }
 
 /// Attributes a memory failure to a known component, if it has enough objects to account for a noticeable part of `size`

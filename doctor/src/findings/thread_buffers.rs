@@ -12,6 +12,8 @@ use crate::heap::{Books, Heap, Held};
 
 /// Most thread groups that are listed.
 const GROUPS: usize = 8;
+/// Most thread groups that the title names.
+const HEADLINE_GROUPS: usize = 3;
 /// The bytes by which a request that a network thread reads exceeds the batch that the handler writes, because of its header.
 const HEADER_BYTES: std::ops::RangeInclusive<u64> = 32..=512;
 
@@ -126,7 +128,11 @@ fn finding(model: &Model<'_>, dump: &Dump<'_>) -> Option<Draft> {
         severity,
         title: match severity {
             Severity::Note => title,
-            _ => Text::join([&title, &outlook(model)], ". ", "。"),
+            _ => {
+                let groups = Text::join(&largest_groups(facts, dump.account), "; ", "；");
+                let outlook = outlook(model);
+                text!("{title}: {groups}. {outlook}", "{title}：{groups}。{outlook}"; title, groups, outlook)
+            }
         },
         cause: text!(
             "The JDK caches the largest temporary buffer that each thread has used for I/O on a heap buffer. \
@@ -136,6 +142,53 @@ fn finding(model: &Model<'_>, dump: &Dump<'_>) -> Option<Draft> {
         evidence,
         remedies: remedies(model, dump.heap, dump.account),
     })
+}
+
+/// The groups of threads that hold the most, each with its share and its settings.
+fn largest_groups(facts: &Facts<'_>, account: &Account) -> Vec<Text> {
+    let is_large =
+        |(index, group): &(usize, &Group)| *index == 0 || group.spread.sum >= account.whole_bytes / 20;
+    let plan = facts.plan(None);
+    let describe = |group: &Group| {
+        let mut terms = plan.iter().flat_map(|plan| &plan.terms);
+        let term = terms.find(|term| term.role == group.role && term.listener == group.listener);
+        let settings = group.role.settings().map_or("".into(), |[threads, size]| {
+            let count =
+                term.filter(|term| term.threads_from.en.starts_with(threads) && !facts.assumes(threads));
+            let count = count.map_or(threads.into(), |term| term.threads_from.clone());
+            // A topic may admit larger batches than the broker's setting does.
+            let is_by_topic =
+                group.role == ThreadRole::RequestHandler && facts.setting(size) < group.spread.max;
+            let known = term
+                .map(|term| &term.size_from)
+                .filter(|from| from.en.split_once('=').is_some_and(|(name, _)| !facts.assumes(name)));
+            let limit = match is_by_topic {
+                true => text!("a topic's max.message.bytes", "主题的 max.message.bytes"),
+                false => known.map_or(size.into(), Text::clone),
+            };
+            text!(" ({count}, {limit})", "（{count}，{limit}）"; count, limit)
+        });
+        let name = match &group.listener {
+            Some(listener) => text!("network threads of {listener}", "{listener} 的网络线程"),
+            None => group.label(),
+        };
+        text!(
+            "{share} % in {count} {name} × up to {each}{settings}",
+            "{count} 个{name} × 至多 {each}，占 {share} %{settings}",
+            share = crate::format::percent(group.spread.sum, account.whole_bytes),
+            count = group.spread.count,
+            each = human(group.spread.max);
+            name, settings
+        )
+    };
+    account
+        .groups
+        .iter()
+        .enumerate()
+        .take(HEADLINE_GROUPS)
+        .filter(is_large)
+        .map(|(_, group)| describe(group))
+        .collect()
 }
 
 /// Explains the sizes of cached buffers that match a request or a broker setting.
@@ -269,14 +322,7 @@ fn remedies(model: &Model<'_>, heap: &Heap, account: &Account) -> Vec<Fix> {
 
 /// Recommends halving a pool of threads.
 fn fewer_threads(facts: &Facts<'_>, heap: &Heap, group: &Group) -> Option<Fix> {
-    let property = match group.role {
-        ThreadRole::Network => "num.network.threads",
-        ThreadRole::RequestHandler => "num.io.threads",
-        ThreadRole::ReplicaFetcher => "num.replica.fetchers",
-        ThreadRole::RemoteLogReader => "remote.log.reader.threads",
-        ThreadRole::LogCleaner => "log.cleaner.threads",
-        ThreadRole::Raft | ThreadRole::Other => return None,
-    };
+    let [property, _] = group.role.settings()?;
     let (name, threads) = (group.label(), group.threads);
     // The operator cannot choose which threads end when a thread pool is halved, so estimate the saving as half of the
     // pool's buffer memory.

@@ -8,7 +8,7 @@ use crate::evidence::{Gauge, MemoryKind, ThreadRole};
 use crate::format::human;
 use crate::jvm_plan::{JvmPlan, JvmTerm};
 use crate::language::{Text, text};
-use crate::model::agent::{WINDOW_BYTES, WINDOW_PROPERTY, heap_caution, option, window};
+use crate::model::agent::{WINDOW_BYTES, WINDOW_PROPERTY, WINDOWS_PER_THREAD, heap_caution, option, window};
 use crate::model::{Facts, Model, Transfers, option_size};
 
 /// Kafka's default of `remote.log.reader.threads`.
@@ -121,6 +121,14 @@ pub(crate) fn inspect_heap() -> Fix {
         ),
         false,
     ).about(DUMP).moves(HEAP, To::Higher)
+}
+
+pub(crate) fn complete_dump() -> Fix {
+    let action = text!(
+        "get a complete heap dump: give -XX:HeapDumpPath enough space, and the JVM enough time before it is killed",
+        "获取完整的堆转储：为 -XX:HeapDumpPath 留足空间，并在终止 JVM 之前留足时间"
+    );
+    Fix::new(action, false).about(DUMP)
 }
 
 pub(crate) fn shrink_netty() -> Fix {
@@ -319,23 +327,40 @@ pub(crate) fn attach_agent(model: &Model<'_>) -> Option<Fix> {
     if window(facts).is_some() || frames.any(|frame| frame.contains("sun.nio.ch.Weir")) {
         return None;
     }
-    let share = facts.limit.as_ref().map_or(u64::MAX, |limit| limit.value.0 / WINDOWS_PER_LIMIT);
-    let bytes = 1 << share.clamp(*WINDOW_BYTES.start(), DEFAULT_WINDOW_BYTES).ilog2();
+    let window = |count: u64| -> u64 {
+        let share =
+            facts.limit.as_ref().map_or(u64::MAX, |limit| limit.value.0 / count.max(WINDOWS_PER_LIMIT));
+        1 << share.clamp(*WINDOW_BYTES.start(), DEFAULT_WINDOW_BYTES).ilog2()
+    };
+    // The windows of all threads must fit in the limit at once, as `--verify` requires.
+    let terms = facts.plan(None).map_or(Vec::new(), |plan| plan.terms);
+    let threads = terms.iter().map(|term| term.threads).fold(0, u64::saturating_add);
+    let bytes = window(threads.saturating_mul(WINDOWS_PER_THREAD));
+    let option = |separator| {
+        if bytes < window(0) { format!("{separator}window={}KiB", bytes >> 10) } else { String::new() }
+    };
     if model.has_lost_threads() {
-        let action =
-            text!("restart the JVM with -javaagent:weir-agent.jar", "以 -javaagent:weir-agent.jar 重启 JVM");
+        let action = text!(
+            "restart the JVM with -javaagent:weir-agent.jar{option}",
+            "以 -javaagent:weir-agent.jar{option} 重启 JVM",
+            option = option('=')
+        );
         let caution =
             text!("attaching the agent restarts no thread that has ended", "attach 不会重启已经结束的线程");
         return Some(Fix::new(action, true).sets(WINDOW_PROPERTY, bytes).caution(caution));
     }
     let heap = heap_caution();
-    let action = text!("run java -jar weir-agent.jar attach PID", "运行 java -jar weir-agent.jar attach PID");
+    let action = text!(
+        "run java -jar weir-agent.jar attach PID{option}",
+        "运行 java -jar weir-agent.jar attach PID{option}",
+        option = option(' ')
+    );
     let caution = text!(
         "the agent frees the cached buffers, and each thread then uses a small window; on JDK 8 to 21, the first attach \
-         discards the JVM's compiled code, which multiplies its CPU time until it has warmed up again, so attach to one \
-         broker at a time; add -javaagent:weir-agent.jar for the next startup; {heap}",
+         discards the JVM's compiled code, which multiplies its CPU time until it is warm again, so attach to one \
+         broker at a time; add -javaagent:weir-agent.jar{option} for the next startup; {heap}",
         "agent 会释放缓存的缓冲区，此后每个线程改用一个小窗口；在 JDK 8 至 21 上，首次 attach 会丢弃 JVM 已编译的代码，\
-         重新预热前 CPU 时间会成倍增加，因此请逐台 Broker 执行；下次启动时请加上 -javaagent:weir-agent.jar；{heap}"; heap
+         重新预热前 CPU 时间会成倍增加，因此请逐台 Broker 执行；下次启动时请加上 -javaagent:weir-agent.jar{option}；{heap}", option = option('='); heap
     );
     Some(Fix::new(action, false).sets(WINDOW_PROPERTY, bytes).caution(caution))
 }

@@ -40,6 +40,8 @@ pub(crate) struct Budget<'a> {
     /// `None` if no usable size fits.
     each: Option<u64>,
     entries: Option<u64>,
+    /// The number of collections that have such entries.
+    collections: u64,
     holder: Option<&'a Holder>,
     /// The heap once the whole pipeline keeps to its budget.
     prediction: Option<Prediction>,
@@ -65,12 +67,28 @@ impl<'a> Budget<'a> {
             _ => 0,
         };
         let fits = each >= least.max(LEAST_BYTES) && oversized_batch(found, row).is_none();
-        let entry_bytes = holder.and_then(|holder| match holder.per_thread_bytes {
-            Some(bytes) if row.id == "unknown" => Some(bytes),
+        let level =
+            holder.and_then(|holder| row.conditions.iter().find_map(|condition| holder.level(condition)));
+        let counts_level = row
+            .fixes
+            .iter()
+            .flat_map(|advice| advice.settings)
+            .any(|(_, it)| matches!(it, Amount::EntriesOfOne));
+        let level = level.filter(|_| counts_level);
+        let entry_bytes = holder.and_then(|holder| match (holder.per_thread_bytes, level) {
+            (Some(bytes), _) if row.id == "unknown" => Some(bytes),
+            (_, Some(level)) => level.bytes.checked_div(level.count),
             _ => holder.bytes.checked_div(holder.entries.as_ref()?.1),
         });
         let entries = Some((share / entry_bytes.unwrap_or(MIB).max(1)).max(1));
-        Self { total, each: fits.then_some(each), entries, holder, prediction: None }
+        Self {
+            total,
+            each: fits.then_some(each),
+            entries,
+            collections: level.map_or(1, |level| level.count / level.each),
+            holder,
+            prediction: None,
+        }
     }
 }
 
@@ -186,6 +204,9 @@ fn fix(model: &Model<'_>, row: &Cause, advice: &Advice, budget: &Budget<'_>) -> 
     let release = model.holders().and_then(|holders| holders.configuration.release.as_deref());
     let applies = advice.when.is_none_or(|when| match when {
         When::Release(affected) => release == Some(affected),
+        When::Before(first) => has_patch(model, first) != Some(true),
+        When::Since(first) => has_patch(model, first) == Some(true),
+        When::Holder(condition) => budget.holder.is_some_and(|holder| holder.meets(&condition)),
         When::Has(class) => model.instances(class) > 0,
         When::Lacks(class) => model.instances(class) == 0,
     });
@@ -207,7 +228,7 @@ fn fix(model: &Model<'_>, row: &Cause, advice: &Advice, budget: &Budget<'_>) -> 
                 (To::Value(value), _) => {
                     text!("{prefix}{name}={value}{now}", "{prefix}{name}={value}{now}"; now)
                 }
-                (_, Amount::Entries | Amount::EntriesUpTo(_)) => {
+                (_, Amount::Entries | Amount::EntriesOfOne | Amount::EntriesUpTo(_)) => {
                     text!("a lower {name}{now}", "更低的 {name}{now}"; now)
                 }
                 _ => text!("{name}{now}", "{name}{now}"; now),
@@ -221,7 +242,12 @@ fn fix(model: &Model<'_>, row: &Cause, advice: &Advice, budget: &Budget<'_>) -> 
     }
     let capacity = budget.entries.map(|count| text!(" to {count} entries", "（至多 {count} 个条目）"));
     let filler = budget.holder.and_then(|holder| holder.fillers.first());
+    let clients = budget.holder.map(|holder| &holder.clients);
+    let method = budget.holder.and_then(|holder| holder.on_stack.as_ref()).map(|place| place.method.as_str());
     let named = [
+        ("{keeper}", short_step(clients.and_then(|it| it.keeper.as_deref()).unwrap_or_default()).into()),
+        ("{framework}", clients.and_then(|it| it.framework).unwrap_or_default().into()),
+        ("{method}", short_step(method.unwrap_or_default()).into()),
         ("{each}", budget.each.unwrap_or(LEAST_BYTES).to_string().into()),
         ("{entries}", budget.entries.unwrap_or(1).to_string().into()),
         ("{capacity}", capacity.unwrap_or("".into())),
@@ -241,6 +267,18 @@ fn fix(model: &Model<'_>, row: &Cause, advice: &Advice, budget: &Budget<'_>) -> 
     Some(fix)
 }
 
+/// Whether Kafka's release has a patch, if a dump or a log shows that release. `first` is as in [`When::Before`].
+fn has_patch(model: &Model<'_>, first: &[[u32; 3]]) -> Option<bool> {
+    let dumped = model.holders().and_then(|holders| holders.configuration.release.as_deref());
+    let mut logs = model.facts.evidence.broker_logs.iter();
+    let release =
+        dumped.or_else(|| logs.find_map(|log| Some(log.value.kafka_version.as_ref()?.0.as_str())))?;
+    // A vendor's release has a suffix, and numbers of its own.
+    let numbers: Vec<u32> = release.split('.').map(|number| number.parse().ok()).collect::<Option<_>>()?;
+    let release = <[u32; 3]>::try_from(numbers).ok()?;
+    Some(first.iter().any(|it| release >= *it && (release[..2] == it[..2] || Some(it) == first.last())))
+}
+
 /// The new value of a setting. Returns `None` if no value fits.
 fn value(model: &Model<'_>, budget: &Budget<'_>, name: &str, amount: Amount) -> Option<To> {
     let request = model.facts.setting("socket.request.max.bytes");
@@ -253,6 +291,9 @@ fn value(model: &Model<'_>, budget: &Budget<'_>, name: &str, amount: Amount) -> 
         Amount::Each => To::Value(budget.each?),
         Amount::Transfer => To::Value(budget.each?.min(TRANSFER_BYTES)),
         Amount::Entries => budget.entries.map_or(To::Lower, To::Value),
+        Amount::EntriesOfOne => {
+            budget.entries.map_or(To::Lower, |all| To::Value((all / budget.collections.max(1)).max(1)))
+        }
         Amount::EntriesUpTo(default) => {
             let most = model.present(name).unwrap_or(default);
             budget.entries.map_or(To::Lower, |entries| To::Value(entries.min(most)))

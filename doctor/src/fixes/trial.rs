@@ -6,7 +6,7 @@
 //!
 //! A lower number of threads follows their measured load. A fix whose limits do not fit in the container also names the container that they need.
 
-use super::common::{is_reached, measure_again, take_dump};
+use super::common::{complete_dump, inspect_heap, is_reached, measure_again, take_dump};
 use super::fix::{CAPTURE, Fix, To};
 use crate::catalog::{CACHE_CAP, CONTAINER, DIRECT, HEAP, NATIVE, Side};
 use crate::causes::place::places;
@@ -49,6 +49,10 @@ pub(crate) fn in_force(model: &Model<'_>, side: Option<Side>, fix: &Fix) -> Opti
 }
 
 fn apply(model: &Model<'_>, mut fix: Fix) -> Option<Fix> {
+    // The JVM already writes a dump at a failure.
+    if fix == inspect_heap() && model.heap.is_some_and(|heap| heap.is_of_failure && !heap.is_complete) {
+        return Some(complete_dump());
+    }
     let has_failed = |kind| model.facts.failures(kind).next().is_some();
     let is_heap_full = has_failed(MemoryKind::Heap) || model.heap.is_some_and(|heap| heap.is_of_failure);
     let starves_heap = match fix.change(HEAP) {
@@ -114,8 +118,14 @@ fn name_overrides(model: &Model<'_>, fix: &mut Fix) {
 /// Gives a higher heap its size, if a dump shows what the heap must hold.
 fn size_heap(model: &Model<'_>, fix: &mut Fix) {
     let change = fix.changes.iter_mut().find(|change| **change == (HEAP, To::Higher));
-    if let (Some((_, to)), Some(heap), Some(_)) = (change, model.max_heap(), model.holders()) {
-        let (bytes, action) = (heap.value.saturating_mul(2).max(model.heap_needed()), &fix.action);
+    if let (Some((_, to)), Some(heap), Some(holders)) = (change, model.max_heap(), model.holders()) {
+        // A dump shows only the part of an operation that fitted, and later steps often copy its result.
+        let is_operation =
+            holders.largest.iter().any(|it| it.operation().is_some() && it.bytes >= heap.value / 4);
+        let (bytes, action) = (
+            heap.value.saturating_mul(if is_operation { 4 } else { 2 }).max(model.heap_needed()),
+            &fix.action,
+        );
         *to = To::Value(bytes);
         fix.action = text!("{action} (try -Xmx{size})", "{action}（可先试 -Xmx{size}）", size = option_size(bytes); action);
     }

@@ -18,6 +18,9 @@ const MIN_SAMPLES: u64 = 20;
 /// The dump offset of an array with at most this many elements is kept, because the array may hold the text of a name.
 const MAX_TEXT_ELEMENTS: u32 = 32_767;
 
+/// The static fields in which the JDK's `Unsafe` has the size of an array's header and that of a reference.
+const LAYOUT_FIELDS: [&[u8]; 2] = [b"ARRAY_BYTE_BASE_OFFSET", b"ARRAY_OBJECT_INDEX_SCALE"];
+
 /// The names of the built-in classes, by index. Class 0 stands for an unreadable record, and the primitive array classes
 /// have the numbers of their HPROF types.
 pub(super) const BUILT_IN_CLASSES: [&str; 12] = [
@@ -95,6 +98,9 @@ pub(super) struct Census {
     /// The symbols of the class, which has another name in JDK 8, and of the field that hold the direct memory limit.
     vm_symbols: [u64; 2],
     direct_limit_symbol: u64,
+    /// The symbols of [`LAYOUT_FIELDS`], and their values.
+    layout_symbols: [u64; 2],
+    layout: [Option<u64>; 2],
     class_by_serial: IdMap,
     methods: HashMap<(u32, u64), u32>,
     method_by_frame: IdMap,
@@ -149,13 +155,23 @@ impl Census {
 
     /// The size of a reference in the JVM. A dump writes full addresses even if the JVM compressed them.
     pub(super) fn reference_bytes(&self) -> u64 {
-        if self.id_bytes == 8 && self.samples >= MIN_SAMPLES && !self.has_overlap { 8 } else { 4 }
+        match self.layout[1] {
+            Some(bytes @ (4 | 8)) => bytes,
+            _ if self.id_bytes == 8 && self.samples >= MIN_SAMPLES && !self.has_overlap => 8,
+            _ => 4,
+        }
     }
 
     /// The size of an instance's header in the JVM. An array's has 4 bytes more.
+    ///
+    /// The addresses decide only if the dump lacks the JDK's constants, because ZGC does not dump neighbours in sequence.
     pub(super) fn header_bytes(&self) -> u32 {
         let is_compact = self.tight_arrays >= MIN_SAMPLES && !self.has_false_addresses;
-        if self.id_bytes == 8 && !is_compact { 12 } else { 8 }
+        match self.layout[0] {
+            Some(bytes @ 12..=24) => (bytes as u32 - 4).min(16),
+            _ if self.id_bytes == 8 && !is_compact => 12,
+            _ => 8,
+        }
     }
 
     /// Returns the index of the class `id`, and assigns one if needed, because a dump may refer to a class before its
@@ -208,6 +224,9 @@ impl Visitor for Census {
             }
             b"directMemory" => self.direct_limit_symbol = id,
             _ => {}
+        }
+        if let Some(index) = LAYOUT_FIELDS.iter().position(|name| *name == bytes) {
+            self.layout_symbols[index] = id;
         }
         self.symbols_end = self.at;
     }
@@ -262,6 +281,12 @@ impl Visitor for Census {
                 && value > 0
             {
                 self.direct_limit_bytes = Some(value);
+            }
+            if let Some(index) = self.layout_symbols.iter().position(|symbol| *symbol == name && name != 0)
+                && kind != FieldType::Object
+                && value > 0
+            {
+                self.layout[index].get_or_insert(value);
             }
             if kind == FieldType::Object && value != 0 && !self.is_over_limit {
                 let label = self.label(index as u32, name, LabelKind::Static);

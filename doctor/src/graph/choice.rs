@@ -106,6 +106,24 @@ impl Choice {
         self.number();
     }
 
+    /// For each object group, its bytes and those of the groups below it that belong to the same holder.
+    pub(super) fn held_bytes(&self, groups: &Groups) -> Vec<u64> {
+        let mut held = vec![0_u64; groups.0.len()];
+        for (index, group) in groups.0.iter().enumerate().skip(1).rev() {
+            let parent = group.parent as usize;
+            held[index] = held[index].saturating_add(group.own_bytes);
+            if self.holder_of[parent] == self.holder_of[index] {
+                held[parent] = held[parent].saturating_add(held[index]);
+            }
+        }
+        held
+    }
+
+    /// The topmost object groups of a holder.
+    pub(super) fn tops<'a>(&'a self, groups: &'a Groups, holder: u8) -> impl Iterator<Item = u32> + 'a {
+        (1..groups.0.len() as u32).filter(move |group| self.begins_at(groups, *group) == Some(holder))
+    }
+
     /// The holder whose topmost object group is `group`, if any. The parts that were merged into a holder do not count.
     pub(super) fn begins_at(&self, groups: &Groups, group: u32) -> Option<u8> {
         let (key, above) = (self.keys[group as usize], self.keys[groups.0[group as usize].parent as usize]);

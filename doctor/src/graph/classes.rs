@@ -38,7 +38,7 @@ pub(super) struct Slot {
 pub(super) enum Extra {
     #[default]
     None,
-    /// The referent of a soft reference or a finalizer, or a `SnapshotRegistry`. The object is attributed to this reference
+    /// The referent of a soft reference or a finalizer, a `SnapshotRegistry`, or a timer's operation. The object is attributed to this reference
     /// only if nothing else holds it.
     Referent(u32),
     /// The `ThreadLocal` key of an entry in a thread's thread-local map. The entry does not keep that key alive.
@@ -61,9 +61,15 @@ impl Extra {
     }
 }
 
-/// Whether instances of a class may have the value of a setting, or the size of a failed allocation.
+/// Whether instances of a class may have the value of a setting, a client's state, or the size of a failed operation.
 fn has_numbers(name: &str) -> bool {
-    matches!(name, "java.lang.Integer" | "java.lang.Long" | "java.lang.Boolean")
+    matches!(
+        name,
+        "java.lang.Integer"
+            | "java.lang.Long"
+            | "java.lang.Boolean"
+            | "java.util.concurrent.atomic.AtomicBoolean"
+    ) || (name.starts_with("sun.nio.ch.") && name.ends_with("SelectorImpl"))
         || (is_kafka(name)
             && matches!(
                 short(name),
@@ -73,6 +79,8 @@ fn has_numbers(name: &str) -> bool {
                     | "Fetcher"
                     | "BufferPool"
                     | "ProducerBatch"
+                    | "ConsumerRecord"
+                    | "DefaultRecord"
             ))
 }
 
@@ -220,9 +228,13 @@ impl Classes {
                         layout.extra = Extra::ThreadLocal(offset);
                     }
                     ("java.lang.ref.Reference", "referent" | "discovered", _) => {}
-                    // Kafka's registry refers to all structures of a coordinator or controller, and owns none of them.
-                    (_, "snapshotRegistry", FieldType::Object)
-                        if is_kafka(&name) && matches!(layout.extra, Extra::None) =>
+                    // Kafka's registry refers to all structures of a coordinator or controller, and a coordinator's timers to
+                    // its members. They own none of them.
+                    (_, "snapshotRegistry" | "val$operation", FieldType::Object)
+                        if is_kafka(&name)
+                            && matches!(layout.extra, Extra::None)
+                            && (self.member(label) != "val$operation"
+                                || name.contains("CoordinatorTimer")) =>
                     {
                         layout.extra = Extra::Referent(offset);
                     }
@@ -241,10 +253,11 @@ impl Classes {
         layout.slots = first..slots.len() as u32;
     }
 
-    /// The offset and the size of a primitive field that `class` itself declares, within an instance's dumped fields.
+    /// The offset and the size of a primitive field of `class`, within an instance's dumped fields.
     pub(super) fn primitive(&self, class: u32, name: &str) -> Option<(usize, usize)> {
         let mut offset = 0;
-        for label in self.census.classes[class as usize].fields.clone() {
+        for label in self.lineage(class).flat_map(|class| self.census.classes[class as usize].fields.clone())
+        {
             let LabelKind::Field(kind) = self.kind(label) else { continue };
             let size = kind.size_bytes(self.census.id_bytes);
             if kind != FieldType::Object && self.member(label) == name {

@@ -6,14 +6,16 @@ use std::io;
 use super::census::LabelKind;
 use super::classes::Classes;
 use super::objects::Graph;
-use super::sources::{Named, SourceKind, thread_names};
+use super::sources::{Named, thread_names};
 use super::tree::Tree;
+use crate::catalog::condition::SourceKind;
 use crate::heap::Progress;
 use crate::heap::naming::is_jdk;
 use crate::heap::pass::walk_whole;
 use crate::hprof::{ClassDump, Header, Origin, Visitor, number};
 
 const MAX_FRAMES: usize = 64;
+const MAX_SUBJECTS: usize = 3;
 /// The most unfinished receives whose sizes are read.
 const MAX_RECEIVES: usize = 1_000;
 
@@ -24,8 +26,10 @@ pub(crate) struct FailedThread {
     pub(crate) stack: Vec<String>,
     /// A dump has no primitive local variables, so the size is known only for a request or response of Kafka.
     pub(crate) requested_bytes: Option<u64>,
-    /// The topic, client or address that the thread was working on.
-    pub(crate) subject: Option<(SourceKind, String)>,
+    /// The topic, connector, client or address that the thread was working on: the innermost name of each kind.
+    pub(crate) subjects: Vec<(SourceKind, String)>,
+    /// The size of the record that the thread was working on, and its partition and offset.
+    pub(crate) record: Option<(u64, Option<[u64; 2]>)>,
 }
 
 impl FailedThread {
@@ -44,8 +48,16 @@ impl FailedThread {
                 .flatten(),
             stack: methods(classes, frames(graph).get(1..).unwrap_or_default()),
             requested_bytes: None,
-            subject: named.first(origin, graph, locals(), |_| true)?,
+            subjects: Vec::new(),
+            record: record(origin, graph)?,
         };
+        for subject in named.names(origin, graph, locals(), |_| true)? {
+            if thread.subjects.len() < MAX_SUBJECTS
+                && thread.subjects.iter().all(|(kind, _)| *kind != subject.0)
+            {
+                thread.subjects.push(subject);
+            }
+        }
         if thread.callers().next().is_some_and(|method| method.contains(".NetworkReceive.read")) {
             let receives = classes.by_kafka_class(|_, name| (name == "NetworkReceive").then_some(()));
             let is_waiting = |object: &u32| {
@@ -70,13 +82,28 @@ impl FailedThread {
     }
 }
 
+/// See [`FailedThread::record`]. While a consumer deserializes a record, that record does not have its partition yet.
+fn record(origin: &Origin, graph: &Graph<'_>) -> io::Result<Option<(u64, Option<[u64; 2]>)>> {
+    let sizes = graph.classes.by_kafka_class(|_, name| match name {
+        "ConsumerRecord" => Some("serializedValueSize"),
+        "DefaultRecord" => Some("sizeInBytes"),
+        _ => None,
+    });
+    let mut locals = graph.failed.locals.iter();
+    let found = locals.find_map(|(_, object)| Some((*object, sizes[graph.class(*object) as usize]?)));
+    let Some((record, size)) = found else { return Ok(None) };
+    let numbers = graph.numbers(origin, &[size, "partition", "offset"].map(|field| (record, field)))?;
+    let [size, partition, offset] = [0, 1, 2].map(|index| u64::try_from(numbers[index]?).ok());
+    Ok(size.map(|size| (size, partition.zip(offset).map(<[u64; 2]>::from))))
+}
+
 /// The first frames of a stack, as `package.Class.method`.
 pub(super) fn methods(classes: &Classes, stack: &[u32]) -> Vec<String> {
     let methods = stack.iter().filter(|label| classes.kind(**label) == LabelKind::Method).take(MAX_FRAMES);
     methods.map(|label| format!("{}.{}", classes.declaring(*label), classes.member(*label))).collect()
 }
 
-fn frames<'a>(graph: &Graph<'a>) -> &'a [u32] {
+pub(super) fn frames<'a>(graph: &Graph<'a>) -> &'a [u32] {
     graph.failed.serial.and_then(|serial| graph.classes.census.stacks.get(&serial)).map_or(&[], |stack| stack)
 }
 

@@ -117,9 +117,20 @@ impl Groups {
         &self.0[deepest as usize]
     }
 
+    /// An object group, then the groups above it up to its GC root.
+    pub(super) fn up(&self, group: u32) -> impl Iterator<Item = u32> {
+        std::iter::successors(Some(group), |group| Some(self.0[*group as usize].parent))
+            .take_while(|group| *group != 0)
+    }
+
+    /// The label of the innermost field at or above `group` in which one value has most of the bytes.
+    pub(super) fn collecting(&self, group: u32) -> Option<u32> {
+        let mut above = self.up(group).map(|group| &self.0[group as usize]);
+        above.find(|group| group.largest.0 > group.bytes / 2).map(|group| group.label)
+    }
+
     /// The labels of the fields on the path from an object group up to its GC root.
     pub(super) fn labels_up(&self, group: u32) -> impl Iterator<Item = u32> {
-        let up = std::iter::successors(Some(group), |group| Some(self.0[*group as usize].parent));
-        up.take_while(|group| *group != 0).map(|group| self.0[group as usize].label)
+        self.up(group).map(|group| self.0[group as usize].label)
     }
 }

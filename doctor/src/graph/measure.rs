@@ -11,6 +11,7 @@ use super::classes::TRANSPARENT;
 use super::groups::Groups;
 use super::objects::{Graph, LOCAL_RANK};
 use super::tree::{ROOT, Tree};
+use crate::catalog::is_looked_for;
 use crate::heap::ids::IdMap;
 
 /// A flag in `Tree::mark` for a heap object that would stay reachable without the holder to which its bytes are attributed.
@@ -44,6 +45,7 @@ pub(super) struct Contents {
     pub(super) entries: Option<(String, u64)>,
     pub(super) classes: Vec<ClassUse>,
     pub(super) largest_object_bytes: u64,
+    pub(super) looked_for: Vec<String>,
 }
 
 /// What each holder consists of.
@@ -95,6 +97,8 @@ pub(super) fn contents(
             bytes: tally.bytes,
         };
         contents.classes = same.iter().take(MAX_CLASSES).map(named).collect();
+        let names = same.iter().map(|tally| graph.classes.name(tally.class));
+        contents.looked_for = names.filter(|name| is_looked_for(name)).collect();
     }
     found
 }

@@ -1,7 +1,8 @@
 //! What holds the heap, found in the object graph of a dump.
 //!
 //! `census` counts, `objects` stores the graph in a mapped temporary file, `tree` gives each live object one parent, `groups`
-//! merges objects by their path of fields, and `choice` picks the holders. The file takes about 45 bytes per object; anonymous
+//! merges objects by their path of fields, and `choice` picks the holders. `levels`, `lifecycle`, `operation` and `sources`
+//! measure the same facts for each holder, and `kind` finds the row whose conditions they meet. The file takes about 45 bytes per object; anonymous
 //! memory follows the classes, not the objects. Input is untrusted.
 
 mod addresses;
@@ -14,9 +15,12 @@ mod failure;
 mod groups;
 mod icicle;
 mod kind;
+mod levels;
+mod lifecycle;
 mod measure;
 mod merge;
 mod objects;
+mod operation;
 mod scratch;
 mod sources;
 mod summary;
@@ -27,6 +31,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 
+pub(crate) use crate::catalog::condition::SourceKind;
 use crate::catalog::{Cause, Process};
 pub(crate) use crate::catalog::{short, short_step};
 pub use crate::evidence::dump::{Scope, read_dump};
@@ -45,9 +50,11 @@ pub(crate) use clients::{Client, Creator};
 pub(crate) use configuration::Configuration;
 pub(crate) use failure::FailedThread;
 pub(crate) use icicle::Icicle;
+pub(crate) use levels::{Level, Levels};
+pub(crate) use lifecycle::Clients;
 use objects::{Graph, Lengths};
+pub(crate) use operation::OnStack;
 use scratch::Scratch;
-pub(crate) use sources::SourceKind;
 use tree::Tree;
 pub(crate) use workers::Workers;
 
@@ -133,7 +140,18 @@ pub(crate) struct Holder {
     pub(crate) entries: Option<(String, u64)>,
     /// The classes with the most bytes in the holder.
     pub(crate) classes: Vec<ClassUse>,
+    /// Those of its classes that a condition of the catalog asks for.
+    looked_for: Vec<String>,
     pub(crate) largest_object_bytes: u64,
+    /// What multiplies inside the holder.
+    pub(crate) levels: Levels,
+    /// The name of the entry that has most of the bytes, if there is such an entry.
+    pub(crate) within: Option<(SourceKind, String)>,
+    pub(crate) clients: Clients,
+    /// Set if only the failed thread's local variables keep the holder.
+    pub(crate) on_stack: Option<OnStack>,
+    /// The group of most of its metrics, if it consists of metrics.
+    pub(crate) metric_group: Option<String>,
     /// The class of the innermost objects that reach most of the holder's bytes.
     pub(crate) bulk_class: String,
     /// The largest value of the field, if each of several threads has its own.
@@ -187,8 +205,10 @@ pub(crate) struct Sources {
     pub(crate) examined: u64,
     /// Whether the examined entries are a sample, and not the largest ones.
     pub(crate) is_sample: bool,
-    /// Whether they have many different names.
-    pub(crate) is_varied: bool,
+    /// The number of their different names.
+    pub(crate) names: u64,
+    /// Whether no name has more than a quarter of their bytes.
+    pub(crate) is_spread: bool,
     pub(crate) largest: Vec<Source>,
 }
 

@@ -18,7 +18,7 @@ const OBJECTS_PER_BUCKET: usize = 8;
 /// The maximum number of bytes that are read of a name in the heap dump.
 pub(super) const MAX_NAME_BYTES: usize = 200;
 /// The most local variables of the failed thread that are kept.
-const MAX_LOCALS: usize = 1_000;
+const MAX_LOCALS: usize = 1 << 14;
 /// The maximum number of stack frames that are searched for a method known to allocate a heap holder's memory.
 const MAX_CALLERS: usize = 4;
 

@@ -11,6 +11,7 @@ use super::classes::Classes;
 use super::objects::{Graph, MAX_NAME_BYTES};
 use super::tree::Tree;
 use super::{Source, Sources};
+use crate::catalog::condition::SourceKind;
 use crate::hprof::Origin;
 use crate::pattern::pattern;
 use crate::secrets::readable_name;
@@ -26,18 +27,6 @@ const MAX_NESTING: usize = 12;
 const MAX_TAG_OBJECTS: usize = 24;
 /// Topics and stores are grouped by prefix only if there are more than this many.
 const MAX_EXACT_NAMES: usize = 20;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum SourceKind {
-    Topic,
-    GroupId,
-    TransactionalId,
-    ClientId,
-    Address,
-    Store,
-    Connector,
-    User,
-}
 
 /// Where to find names in a heap dump. Each row has a Kafka class, the path of fields from it to a name, and the kind of
 /// that name. A row without a class applies to any other class of Kafka that has its field.
@@ -78,13 +67,19 @@ const NAMED: [(&str, &[&str], SourceKind); 33] = [
 ];
 
 /// The tags of a metric that say whose it is.
-const TAGS: [(&str, SourceKind); 5] = [
+const TAGS: [(&str, SourceKind); 9] = [
+    ("node-id", SourceKind::Node),
+    ("task-id", SourceKind::Task),
+    ("thread-id", SourceKind::Thread),
     ("connector", SourceKind::Connector),
     ("ip", SourceKind::Address),
     ("user", SourceKind::User),
     ("topic", SourceKind::Topic),
+    ("clientId", SourceKind::ClientId),
     ("client-id", SourceKind::ClientId),
 ];
+/// The class that names the metrics of a broker's own registry. It has its tags in the name of its MBean.
+const YAMMER_NAME: &str = "com.yammer.metrics.core.MetricName";
 
 /// For each class, its row in [`NAMED`].
 pub(super) struct Named(Vec<Option<u8>>);
@@ -102,27 +97,34 @@ impl Named {
             };
             NAMED.iter().position(|(name, fields, _)| name.is_empty() && has(fields[0])).map(|row| row as u8)
         });
-        Self(listed.into_iter().zip(others).map(|(listed, other)| listed.or(other)).collect())
+        let metric = NAMED.iter().position(|row| row.1 == ["tags"]).map(|row| row as u8);
+        let rows = (0..).zip(listed).zip(others);
+        Self(
+            rows.map(|((class, listed), other)| {
+                listed.or(other).or(metric.filter(|_| classes.name(class) == YAMMER_NAME))
+            })
+            .collect(),
+        )
     }
 
     fn row(&self, graph: &Graph<'_>, object: u32) -> Option<usize> {
         self.0[graph.class(object) as usize].map(usize::from)
     }
 
-    /// The name of the first of `objects` that has one of a wanted kind.
-    pub(super) fn first(
+    /// The names of those `objects` that have one of a wanted kind.
+    pub(super) fn names(
         &self,
         origin: &Origin,
         graph: &Graph<'_>,
         objects: impl Iterator<Item = u32>,
         is_wanted: impl Fn(SourceKind) -> bool,
-    ) -> io::Result<Option<(SourceKind, String)>> {
+    ) -> io::Result<impl Iterator<Item = (SourceKind, String)>> {
         let rows = objects.filter_map(|object| Some((object, NAMED[self.row(graph, object)?])));
         let rows = rows.filter(|(_, (_, fields, kind))| *fields != ["key"] && is_wanted(*kind)).take(SAMPLE);
         let (kinds, names): (Vec<_>, Vec<_>) =
             rows.map(|(object, (_, fields, kind))| (kind, follow(graph, object, fields))).unzip();
-        let mut names = kinds.into_iter().zip(graph.texts(origin, &names, MAX_NAME_BYTES)?);
-        Ok(names.find_map(|(kind, name)| Some((kind, shown(kind, &name?)?))))
+        let names = kinds.into_iter().zip(graph.texts(origin, &names, MAX_NAME_BYTES)?);
+        Ok(names.filter_map(|(kind, name)| Some((kind, shown(kind, &name?)?))))
     }
 }
 
@@ -148,6 +150,9 @@ pub(super) fn thread_names(
     Ok(names.into_iter().map(|name| readable_name(&name?)).collect())
 }
 
+/// The sources of a holder's entries and, if those are metrics, the group that most of them are in.
+pub(super) type Behind = (Option<Sources>, Option<String>);
+
 #[derive(Clone, Default)]
 struct Sample {
     count: u64,
@@ -164,7 +169,7 @@ pub(super) fn of(
     choice: &Choice,
     named: &Named,
     has_groups: &[bool],
-) -> io::Result<Vec<Option<Sources>>> {
+) -> io::Result<Vec<Behind>> {
     let holder_of = |object: u32| choice.holder_of[tree.mark[object as usize] as usize];
     let mut samples = vec![vec![Sample::default(); NAMED.len()]; choice.holders.len()];
     for object in tree.objects() {
@@ -212,49 +217,68 @@ pub(super) fn of(
         let Some((sample, (_, fields, kind))) =
             best.filter(|(sample, _)| sample.bytes >= all_bytes / 4 || sample.count >= MIN_COUNT)
         else {
-            found.push(None);
+            found.push((None, None));
             continue;
         };
-        let (names, sizes): (Vec<_>, Vec<_>) = sample
-            .largest
-            .iter()
-            .map(|&Reverse((bytes, object))| (follow(graph, object, fields), bytes))
-            .unzip();
+        let (sizes, objects): (Vec<_>, Vec<_>) = sample.largest.iter().map(|entry| entry.0).unzip();
         found.push(match fields {
-            ["tags"] => by_tag(origin, graph, &names, all_bytes / sample.count.max(1))?,
-            _ => summarize(kind, &graph.texts(origin, &names, MAX_NAME_BYTES)?, sizes.into_iter()),
+            ["tags"] => of_metrics(origin, graph, &objects, all_bytes / sample.count.max(1))?,
+            _ => {
+                let names: Vec<_> = objects.iter().map(|object| follow(graph, *object, fields)).collect();
+                (summarize(kind, &graph.texts(origin, &names, MAX_NAME_BYTES)?, sizes.into_iter()), None)
+            }
         });
     }
     Ok(found)
 }
 
-/// Groups metrics by the tag that has the most values. `maps` has the tags of each metric.
-fn by_tag(origin: &Origin, graph: &Graph<'_>, maps: &[u32], each_bytes: u64) -> io::Result<Option<Sources>> {
-    let entries = maps
-        .iter()
-        .flat_map(|map| graph.map_entries(*map, MAX_TAG_OBJECTS).into_iter().take(MAX_TAG_OBJECTS / 3));
+/// Says whose these metrics are: by their most frequent group, and by the tag that has the most values.
+fn of_metrics(origin: &Origin, graph: &Graph<'_>, metrics: &[u32], each_bytes: u64) -> io::Result<Behind> {
+    let texts = |objects: &[u32]| graph.texts(origin, objects, MAX_NAME_BYTES);
+    let field = |names: &[&str]| -> Vec<_> {
+        metrics.iter().filter_map(|metric| names.iter().find_map(|name| graph.field(*metric, name))).collect()
+    };
+    let entries = field(&["tags"])
+        .into_iter()
+        .flat_map(|map| graph.map_entries(map, MAX_TAG_OBJECTS).into_iter().take(MAX_TAG_OBJECTS / 3));
     let (keys, values): (Vec<_>, Vec<_>) = entries.unzip();
-    let keys = graph.texts(origin, &keys, MAX_NAME_BYTES)?;
+    let is_listed =
+        |(key, _): &(Option<String>, u32)| TAGS.iter().any(|(tag, _)| key.as_deref() == Some(tag));
+    let (keys, values): (Vec<_>, Vec<_>) = texts(&keys)?.into_iter().zip(values).filter(is_listed).unzip();
+    let mut tags: Vec<_> = keys.into_iter().flatten().zip(texts(&values)?).collect();
+    for bean in texts(&field(&["mBeanName"]))?.into_iter().flatten() {
+        let pairs = bean.split(',').filter_map(|pair| pair.split_once('='));
+        tags.extend(pairs.map(|(key, value)| (key.to_owned(), Some(value.to_owned()))));
+    }
     let mut best = (0, None);
     for (tag, kind) in TAGS {
-        let of_tag = keys.iter().zip(&values).filter(|(key, _)| key.as_deref() == Some(tag));
-        let names =
-            graph.texts(origin, &of_tag.map(|(_, value)| *value).collect::<Vec<_>>(), MAX_NAME_BYTES)?;
+        let names: Vec<_> = tags.iter().filter(|(key, _)| key == tag).map(|(_, name)| name.clone()).collect();
         let distinct = names.iter().collect::<BTreeSet<_>>().len();
         // A tag that few of the metrics have does not describe them.
-        if distinct >= best.0 && names.len() >= maps.len() / 10 {
+        if distinct >= best.0 && names.len() >= metrics.len() / 10 {
             best = (distinct, summarize(kind, &names, std::iter::repeat(each_bytes)));
         }
     }
-    Ok(best.1.map(|sources| Sources { examined: maps.len() as u64, is_sample: true, ..sources }))
+    let mut groups = texts(&field(&["type", "group"]))?;
+    groups.sort_unstable();
+    let group = groups.chunk_by(|one, other| one == other).max_by_key(|same| same.len());
+    Ok((
+        best.1.map(|sources| Sources { examined: metrics.len() as u64, is_sample: true, ..sources }),
+        group.and_then(|same| readable_name(same[0].as_ref()?)),
+    ))
 }
 
 fn summarize(
     kind: SourceKind,
     names: &[Option<String>],
-    sizes: impl Iterator<Item = u64>,
+    sizes: impl Iterator<Item = u64> + Clone,
 ) -> Option<Sources> {
-    let distinct = names.iter().collect::<BTreeSet<_>>().len();
+    let mut by_name = BTreeMap::<_, u64>::new();
+    for (name, bytes) in names.iter().zip(sizes.clone()) {
+        let sum = by_name.entry(name).or_default();
+        *sum = sum.saturating_add(bytes);
+    }
+    let (distinct, all_bytes) = (by_name.len(), by_name.values().copied().fold(0, u64::saturating_add));
     let is_exact = kind == SourceKind::Address
         || (matches!(kind, SourceKind::Topic | SourceKind::Store) && distinct <= MAX_EXACT_NAMES);
     let mut sources: BTreeMap<String, Source> = BTreeMap::new();
@@ -282,7 +306,8 @@ fn summarize(
         kind,
         examined: names.len() as u64,
         is_sample: false,
-        is_varied: distinct > MAX_EXACT_NAMES,
+        names: distinct as u64,
+        is_spread: by_name.values().all(|bytes| *bytes <= all_bytes / 4),
         largest,
     })
 }

@@ -9,11 +9,15 @@ use super::choice::{Choice, Key};
 use super::configuration::{Configuration, has_default_direct_limit};
 use super::failure::{self, FailedThread};
 use super::groups::Groups;
+use super::levels::{self, Levels};
+use super::lifecycle::Lifecycles;
 use super::measure::Contents;
 use super::objects::Graph;
-use super::sources::{Named, SourceKind};
+use super::sources::{Behind, Named};
 use super::tree::Tree;
-use super::{Holder, Holders, Sources, clients, icicle, measure, merge, short, sources, workers};
+use super::{
+    Holder, Holders, SourceKind, clients, icicle, measure, merge, operation, short, sources, workers,
+};
 use crate::catalog::{CAUSES, Cause, Process, counted_as, is_jvm_table, is_kafka};
 use crate::hprof::Origin;
 
@@ -37,7 +41,10 @@ pub(super) fn of(
         [(key, bytes), ..] if bytes >= tree.live_bytes / 3 => known(key).map(|row| row.id),
         _ => None,
     };
-    let process = Process::of(count, largest);
+    let process = match Process::of(count, largest) {
+        Process::LeakingClient if has_one_large_client(graph, &groups) => Process::Client,
+        process => process,
+    };
     let configuration = Configuration::read(origin, graph, &tree, process)?;
     let clients = if process == Process::Broker { Vec::new() } else { clients::read(origin, graph, &tree)? };
     let mut choice = Choice::of(classes, &groups, process);
@@ -51,6 +58,7 @@ pub(super) fn of(
         groups: &groups,
         choice: &choice,
         named: &named,
+        lifecycles: &Lifecycles::read(origin, graph, &tree, &groups)?,
         instances: &instances,
         process,
     };
@@ -81,6 +89,15 @@ pub(super) fn of(
     })
 }
 
+/// Whether one value has most of the clients' bytes. However many other clients have leaked, they are then not the cause.
+fn has_one_large_client(graph: &Graph<'_>, groups: &Groups) -> bool {
+    let choice = Choice::of(graph.classes, groups, Process::LeakingClient);
+    (0..).zip(&choice.holders).any(|(index, (key, bytes))| {
+        known(*key).is_some_and(|row| row.id == "leaked-clients")
+            && choice.tops(groups, index).any(|top| groups.0[top as usize].largest.0 > bytes / 2)
+    })
+}
+
 fn known(key: Key) -> Option<&'static Cause> {
     if let Key::Known(row) = key { Some(&CAUSES[usize::from(row)]) } else { None }
 }
@@ -93,6 +110,7 @@ struct Scene<'a> {
     groups: &'a Groups,
     choice: &'a Choice,
     named: &'a Named,
+    lifecycles: &'a Lifecycles,
     instances: &'a HashMap<String, (String, u64)>,
     process: Process,
 }
@@ -104,17 +122,14 @@ impl Scene<'_> {
         let has_groups: Vec<_> =
             choice.holders.iter().map(|(key, _)| known(*key).is_some_and(|row| row.id == "groups")).collect();
         let sources = sources::of(origin, graph, tree, choice, named, &has_groups)?;
-        let mut holders = Vec::new();
-        for ((index, sources), contents) in
-            (0..).zip(sources).zip(measure::contents(graph, tree, groups, choice))
-        {
-            let tops =
-                (1..groups.0.len() as u32).filter(|group| choice.begins_at(groups, *group) == Some(index));
-            if let Some(top) = tops.max_by_key(|group| groups.0[*group as usize].bytes) {
-                holders.push(self.holder(index, top, sources, contents)?);
-            }
-        }
-        Ok(holders)
+        let top = |index| choice.tops(groups, index).max_by_key(|group| groups.0[*group as usize].bytes);
+        let measured = (0..).zip(sources).zip(measure::contents(graph, tree, groups, choice));
+        let (tops, measured): (Vec<_>, Vec<_>) = measured.filter_map(|it| Some((top(it.0.0)?, it))).unzip();
+        let all = measured.into_iter().zip(&tops).zip(levels::of(graph, tree, groups, choice, &tops));
+        all.map(|((((index, sources), contents), top), levels)| {
+            self.holder(index, *top, sources, contents, levels)
+        })
+        .collect()
     }
 
     /// Describes the holder with this `index`, whose largest group is `top`.
@@ -122,10 +137,11 @@ impl Scene<'_> {
         &self,
         index: u8,
         top: u32,
-        sources: Option<Sources>,
+        (sources, metric_group): Behind,
         contents: Contents,
+        levels: Levels,
     ) -> io::Result<Holder> {
-        let Self { origin, graph, tree, groups, choice, named, instances, process } = *self;
+        let Self { origin, graph, tree, groups, choice, named, lifecycles, instances, process } = *self;
         let (classes, group, (key, bytes)) =
             (graph.classes, &groups.0[top as usize], choice.holders[usize::from(index)]);
         let mut path: Vec<_> = groups.labels_up(top).map(|label| classes.step(label)).collect();
@@ -147,7 +163,11 @@ impl Scene<'_> {
         let is_inside = |object: u32| choice.holder_of[tree.mark[object as usize] as usize] == Some(index);
         let queue = group.queue().filter(|_| is_large && known(key).is_none());
         let owners = [short(&class), "TopicPartition", "PartitionRegistration", "KafkaChannel"];
-        Ok(Holder {
+        let descent = levels.descent().map(|(_, inner)| inner.clone());
+        let around = descent
+            .iter()
+            .flat_map(|inner| tree.ancestors(inner.value).skip(1).take_while(|it| is_inside(*it)));
+        let mut holder = Holder {
             stack: self.stack(root),
             workers: queue.map_or(Ok(None), |queue| workers::of(origin, graph, tree, queue))?,
             known: known(key),
@@ -156,12 +176,22 @@ impl Scene<'_> {
             application_field: application_field.flatten().map(|label| classes.step(label)),
             path,
             thread: sources::thread_names(origin, graph, thread.as_slice())?.pop().flatten(),
-            owner: named.first(origin, graph, tree.ancestors(value), |kind| {
-                matches!(kind, SourceKind::Connector | SourceKind::Store)
-            })?,
+            owner: named
+                .names(origin, graph, tree.ancestors(value), |kind| {
+                    matches!(kind, SourceKind::Connector | SourceKind::Store)
+                })?
+                .next(),
+            within: named.names(origin, graph, around, |_| true)?.next(),
             bytes,
             retained_bytes: 0,
-            entries: known(key).and_then(|row| instances.get(row.counts).cloned()).or(contents.entries),
+            entries: known(key)
+                .and_then(|row| instances.get(row.counts).cloned())
+                .or(descent.as_ref().map(|inner| (inner.class.clone(), inner.count)))
+                .or(contents.entries),
+            looked_for: contents.looked_for,
+            clients: lifecycles.below(groups, choice, index),
+            on_stack: tree.ancestors(value).last().and_then(|object| operation::of(graph, object, root)),
+            metric_group,
             classes: contents.classes,
             largest_object_bytes: contents.largest_object_bytes,
             bulk_class: classes.name(graph.class(groups.bulk(top).largest.1)),
@@ -175,7 +205,12 @@ impl Scene<'_> {
             process,
             owners: owners.iter().filter_map(|class| instances.get(*class)).map(|(_, count)| count).sum(),
             fillers: if is_kafka(&class) { self.fillers(value) } else { Vec::new() },
-        })
+            levels,
+        };
+        if let Some(ids) = holder.client_ids() {
+            holder.clients = lifecycles.around(graph, groups, choice, index, ids);
+        }
+        Ok(holder)
     }
 
     /// The stack that has the GC root `root`, or else that of the failed thread.
@@ -221,12 +256,8 @@ fn counted_instances(graph: &Graph<'_>, tree: &Tree<'_>) -> HashMap<String, (Str
 /// For each of the fields that hold the most heap, returns the bytes reached through that field, summed over all reference
 /// paths. Holders further down do not count, or every field on the path to a leak would grow with it.
 fn field_sizes(graph: &Graph<'_>, groups: &Groups, choice: &Choice) -> BTreeMap<String, u64> {
-    let (mut by_label, mut below) = (BTreeMap::<u32, u64>::new(), vec![0_u64; groups.0.len()]);
-    for (index, group) in groups.0.iter().enumerate().skip(1).rev() {
-        let (bytes, parent) = (below[index].saturating_add(group.own_bytes), group.parent as usize);
-        if choice.holder_of[parent] == choice.holder_of[index] {
-            below[parent] = below[parent].saturating_add(bytes);
-        }
+    let mut by_label = BTreeMap::<u32, u64>::new();
+    for (group, bytes) in groups.0.iter().zip(choice.held_bytes(groups)).skip(1) {
         let sum = by_label.entry(group.label).or_default();
         *sum = sum.saturating_add(bytes);
     }

@@ -70,6 +70,21 @@ pub struct JvmTerm {
 }
 
 impl JvmTerm {
+    /// A pool whose transfers the settings do not show. `setting` gives the number of its `threads`.
+    pub(crate) fn idle(role: ThreadRole, setting: &str, threads: u64) -> Self {
+        Self {
+            depends_on_plugin: role == ThreadRole::RemoteLogReader,
+            role,
+            listener: None,
+            threads,
+            each_bytes: 0,
+            kept_each_bytes: 0,
+            threads_from: format!("{setting}={threads}").into(),
+            size_from: "".into(),
+            least_request_bytes: None,
+        }
+    }
+
     /// Bytes in use if all threads make their largest transfer at once.
     pub fn peak_bytes(&self) -> u64 {
         self.threads.saturating_mul(self.each_bytes)

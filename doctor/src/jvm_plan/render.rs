@@ -183,7 +183,7 @@ impl Shown<'_> {
             ),
         };
         let sum = say!("all threads at once", "同时进行");
-        let kept = say!("remains in the per-thread caches afterwards", "之后留在线程缓存中的部分");
+        let kept = say!("remains in the per-thread caches for good", "此后一直留在线程缓存中的部分");
         let all = [
             (say!("total", "总和"), plan.peak_bytes(), sum),
             (say!("limit", "上限"), plan.limit_bytes, limit),

@@ -23,15 +23,17 @@ pub fn window(facts: &Facts<'_>) -> Option<Cited<u64>> {
 }
 
 /// The plan of the same broker with a window of `window_bytes`, or the unchanged plan without one.
+///
+/// Its threads keep nothing, because the agent frees their caches before any allocation fails.
 pub fn windowed(mut plan: JvmPlan, window_bytes: Option<u64>) -> JvmPlan {
     let Some(window) = window_bytes else { return plan };
     let most = window.saturating_mul(WINDOWS_PER_THREAD);
     for term in plan.terms.iter_mut().filter(|term| term.each_bytes > most) {
         term.each_bytes = most;
-        term.kept_each_bytes = term.kept_each_bytes.min(most);
         term.size_from = text!("two of the agent's windows", "agent 的两个窗口");
         term.least_request_bytes = None;
     }
+    plan.terms.iter_mut().for_each(|term| term.kept_each_bytes = 0);
     plan.terms.sort_by_key(|term| std::cmp::Reverse(term.peak_bytes()));
     plan
 }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
+use super::owner::Owner;
 use super::protocol::decode_size;
 use crate::account::Account;
 use crate::evidence::{
@@ -14,7 +15,7 @@ use crate::evidence::{
 };
 use crate::format::exact;
 use crate::heap::Heap;
-use crate::jvm_plan::{JvmInputs, JvmPlan, jvm_plan, main_settings};
+use crate::jvm_plan::{JvmInputs, JvmPlan, JvmTerm, jvm_plan, main_settings};
 use crate::language::{Language, Text, text};
 use crate::secrets::redact;
 
@@ -363,13 +364,31 @@ impl<'e> Facts<'e> {
             peers: 0,
             max_cached_buffer_bytes,
         });
+        let raise = |term: &mut JvmTerm, bytes: u64, source: Text| {
+            (term.each_bytes, term.size_from) = (bytes, source);
+            term.kept_each_bytes = max_cached_buffer_bytes.map_or(bytes, |cap| cap.min(bytes));
+        };
         let handlers = plan.terms.iter_mut().find(|term| term.role == ThreadRole::RequestHandler);
         if let Some((term, bytes)) = handlers.zip(self.unexplained_request()) {
-            (term.each_bytes, term.size_from) = (bytes, text!("the failed request", "失败的请求"));
-            term.kept_each_bytes = max_cached_buffer_bytes.map_or(bytes, |cap| cap.min(bytes));
+            raise(term, bytes, text!("the failed request", "失败的请求"));
             term.least_request_bytes = Some(self.setting("message.max.bytes"));
-            plan.terms.sort_by_key(|term| std::cmp::Reverse(term.peak_bytes()));
         }
+        // Whatever the settings say, a thread's transfer is at least the temporary buffer that it failed to get.
+        for (_, failure) in self.failures(MemoryKind::Direct) {
+            let is_transfer = matches!(Owner::of(failure), Owner::ThreadCache | Owner::Unknown);
+            let bytes = failure.requested.filter(|bytes| is_transfer && decode_size(*bytes).is_none());
+            let Some((bytes, [name, _])) = bytes.zip(failure.role.settings()) else { continue };
+            if plan.terms.iter().all(|term| term.role != failure.role) {
+                plan.terms.push(JvmTerm::idle(failure.role.clone(), name, self.setting(name).max(1)));
+            }
+            let terms = plan.terms.iter_mut().filter(|term| term.role == failure.role);
+            if let Some(term) =
+                terms.max_by_key(|term| term.each_bytes).filter(|term| term.each_bytes < bytes)
+            {
+                raise(term, bytes, text!("the failed allocation", "失败的分配"));
+            }
+        }
+        plan.terms.sort_by_key(|term| std::cmp::Reverse(term.peak_bytes()));
         Some(plan)
     }
 

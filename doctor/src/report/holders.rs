@@ -3,9 +3,10 @@
 use serde_json::{Value, json};
 
 use super::model::{Block, Cell, Chart, Kind, Note, Section, Table, Tone};
-use crate::causes::describe::{path, source_kind};
+use crate::catalog::condition::Input;
+use crate::causes::describe::{facts, path, source_kind};
 use crate::format::{bytes, size};
-use crate::graph::{FailedThread, HeapUse, Holder, short, short_step};
+use crate::graph::{FailedThread, HeapUse, Holder, Level, short, short_step};
 use crate::language::{Language, Text, text};
 
 /// The number of heap holders that a report lists. The JSON output has all of them.
@@ -82,6 +83,8 @@ pub(crate) fn section(heap: &HeapUse) -> Section {
                 Tone::Plain,
                 text!("largest classes in holder {rank}: {classes}", "持有者 {rank} 中最大的类：{classes}"),
             ));
+            let facts = Text::join(&facts(holder, holders.failed_thread.as_ref()), " ", "");
+            blocks.extend((!facts.en.is_empty()).then(|| note(Tone::Plain, facts)));
         }
     }
     blocks.extend(holders.failed_thread.iter().map(stack));
@@ -104,7 +107,26 @@ pub(crate) fn section(heap: &HeapUse) -> Section {
     Section { id: "holders", title, blocks }
 }
 
-fn holder_json(holder: &Holder, live_bytes: u64) -> Value {
+fn facts_json(holder: &Holder) -> Value {
+    let level = |level: &Level| json!({ "field": level.field, "class": level.class, "objects": level.count, "each": level.each });
+    let stack = holder.on_stack.as_ref().map(|place| {
+        let input = place.input.map(|input| match input {
+            Input::Record => "record",
+            Input::Batch => "batch",
+            Input::Request => "request",
+        });
+        json!({ "method": place.method, "input": input })
+    });
+    let clients = &holder.clients;
+    json!({
+        "multiplies": holder.levels.all().filter(|level| level.multiplies()).map(level).collect::<Vec<_>>(),
+        "clients": { "open": clients.open, "closed": clients.closed, "keeper": clients.keeper, "framework": clients.framework },
+        "failed_stack": stack,
+        "metric_group": holder.metric_group,
+    })
+}
+
+fn holder_json(holder: &Holder, live_bytes: u64, language: Language) -> Value {
     let sources = holder.sources.as_ref().map(|sources| {
         let largest = sources.largest.iter().map(|source| json!({ "name": source.name, "entries": source.entries, "bytes": source.bytes }));
         json!({ "kind": source_kind(sources.kind).0, "entries_examined": sources.examined, "largest": largest.collect::<Vec<_>>() })
@@ -115,7 +137,9 @@ fn holder_json(holder: &Holder, live_bytes: u64) -> Value {
         .map(|class| json!({ "name": class.name, "objects": class.objects, "bytes": class.bytes }));
     json!({
         "field": holder.field,
-        "kind": holder.row().id,
+        "kind": holder.fitting_row().or(holder.known).unwrap_or(holder.row()).id,
+        "cause": holder.fitting_row().map(|row| row.cause[usize::from(language == Language::Chinese)]),
+        "facts": facts_json(holder),
         "application_field": holder.application_field,
         "path": holder.path,
         "reached_bytes": holder.bytes,
@@ -133,7 +157,7 @@ pub(crate) fn json(heap: &HeapUse, language: Language) -> Value {
     let found = heap.holders.as_ref().ok();
     let holders = found
         .iter()
-        .flat_map(|found| found.largest.iter().map(|holder| holder_json(holder, found.live_bytes)));
+        .flat_map(|found| found.largest.iter().map(|holder| holder_json(holder, found.live_bytes, language)));
     let thread = found.and_then(|found| found.failed_thread.as_ref()).map(|thread| {
         let FailedThread { name, stack, requested_bytes, .. } = thread;
         json!({ "name": name, "stack": stack, "requested_bytes": requested_bytes })

@@ -1,5 +1,6 @@
 //! Checks for failures: those of direct memory in the logs, and all others by the findings.
 
+use super::next::with_step;
 use super::{Check, NO_CRITICAL_FINDING};
 use crate::evidence::MemoryKind;
 use crate::findings::{Facts, Finding, Severity, Text, exact, text};
@@ -22,7 +23,9 @@ pub(super) fn critical(facts: &Facts<'_>, findings: &[Finding], since_ms: Option
         .iter()
         .find(|it| it.severity == Severity::Critical && !CHECKED.contains(&it.id) && !is_past(it))?;
     let criterion = text!("the report has no critical finding", "报告中没有严重问题");
-    Some(Check::judged(NO_CRITICAL_FINDING, criterion, false, finding.title.clone()).cite(&finding.evidence))
+    let report = text!("run weir doctor on this evidence", "对这些证据运行 weir doctor");
+    let says = with_step(&finding.title, finding.remedies.first().map_or(&report, |fix| &fix.action));
+    Some(Check::judged(NO_CRITICAL_FINDING, criterion, false, says).cite(&finding.evidence))
 }
 
 fn entries_of(count: u64) -> Text {

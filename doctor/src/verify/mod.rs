@@ -5,6 +5,7 @@
 
 mod health;
 mod logs;
+mod next;
 mod pool;
 mod render;
 mod series;
@@ -73,7 +74,7 @@ pub struct Check {
     pub outcome: Outcome,
     /// Whether the verification can pass only if the evidence is enough to judge this check.
     pub required: bool,
-    /// A description of what the check found, or of the evidence that it lacks.
+    /// A description of what the check found, or of the evidence that it lacks. If it fails, the next step follows.
     pub says: Text,
     /// The figures that the check measured, by name. The names of figures in bytes end in `_bytes`.
     pub numbers: Vec<(&'static str, u64)>,
@@ -275,6 +276,9 @@ pub fn verify_findings(
         let always =
             check.id.starts_with("direct-pool-below-") || check.id == "uncounted-buffers" && outside_the_pool;
         check.required = always || options.required.iter().any(|id| id == check.id || id == "all");
+        if let Some(step) = next::step(check.id, facts).filter(|_| check.outcome == Outcome::Fails) {
+            check.says = next::with_step(&check.says, &step);
+        }
         if options.skipped.iter().any(|id| id == check.id) {
             check.outcome = Outcome::Skipped;
             check.required = false;

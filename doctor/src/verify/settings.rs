@@ -5,6 +5,7 @@ use super::Check;
 use super::pool::Limit;
 use crate::evidence::excerpt;
 use crate::findings::{Facts, cached_buffer_traps, exact, text};
+use crate::format::percent;
 use crate::jvm_plan::{JvmInputs, KEPT_PERCENT, invalid_settings, jvm_plan};
 use crate::model::agent;
 
@@ -90,11 +91,20 @@ pub(super) fn kept(facts: &Facts<'_>, limit: Option<&Limit>) -> Check {
     let threads: u64 = plan.terms.iter().map(|term| term.threads).sum();
     let (kept_text, peak_text, limit_text, threads_text) =
         (exact(kept), exact(peak), exact(*limit), exact(threads));
-    let says = text!(
-        "{threads_text} threads may cache {kept_text} bytes, and the limit is {limit_text}; with every thread at its largest \
-         transfer they need {peak_text}",
-        "{threads_text} 个线程最多可保留 {kept_text} 字节，上限为 {limit_text} 字节；若同时进行各自最大的传输，则需要 {peak_text} 字节"
-    );
+    let (kept_share, peak_share) = (percent(kept, *limit), percent(peak, *limit));
+    let says = match agent::window(facts) {
+        Some(_) => text!(
+            "{threads_text} threads with the agent's windows need at most {peak_text} of {limit_text} bytes ({peak_share} %), and \
+             their caches yield to other allocations",
+            "{threads_text} 个线程使用 agent 的窗口，至多需要上限 {limit_text} 字节中的 {peak_text} 字节（{peak_share} %），其缓存会让位于其他分配"
+        ),
+        None => text!(
+            "{threads_text} threads may cache {kept_text} bytes, and the limit is {limit_text} ({kept_share} %); with every \
+             thread at its largest transfer they need {peak_text} ({peak_share} %)",
+            "{threads_text} 个线程最多可保留 {kept_text} 字节，上限为 {limit_text} 字节（{kept_share} %）；若同时进行各自最大的传输，\
+             则需要 {peak_text} 字节（{peak_share} %）"
+        ),
+    };
     Check::judged(id, criterion, plan.has_margin(), says)
         .number("kept_bytes", kept)
         .number("peak_bytes", peak)

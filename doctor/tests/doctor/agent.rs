@@ -1,8 +1,10 @@
 //! Tests when the doctor recommends the agent, and what it makes of a window that is on.
 
 use weir_doctor::agent::STATUS_HEADER;
+use weir_doctor::findings::Facts;
+use weir_doctor::verify::{Options, Outcome, verify};
 
-use super::report;
+use super::{bundle, report};
 
 const FAILURE: &str = "[2026-08-01 10:00:00,100] ERROR Processor got uncaught exception. (kafka.network.Processor)\n\
     java.lang.OutOfMemoryError: Cannot reserve 77908729 bytes of direct buffer memory (allocated: 1050000000, limit: 1073741824)\n\
@@ -76,4 +78,42 @@ fn the_option_memory_is_not_advised_if_the_flags_have_it() {
 fn a_client_id_in_a_captured_status_is_not_evidence() {
     let text = report(&format!("{STATUS_HEADER}  request client=java.lang.OutOfMemoryError:Metaspace\n"));
     assert!(!text.contains("critical") && !text.contains("not recognized"), "{text}");
+}
+
+#[test]
+fn the_window_of_fix_1_passes_the_verification() {
+    let settings = |threads: u64| {
+        format!("process.roles=broker\nlisteners=PLAINTEXT://:9092\nnum.network.threads={threads}\n")
+    };
+    let check = |threads, window_bytes: u64| {
+        let text = format!(
+            "{}\n7:\n-XX:MaxDirectMemorySize=1073741824 -XX:+UseG1GC\n7:\njava.version=17.0.15\nweir.agent.window.bytes={window_bytes}\n",
+            settings(threads)
+        );
+        let checks = verify(&Facts::of(bundle(text.as_bytes()).evidence(), &[]), &Options::default()).checks;
+        checks.into_iter().find(|check| check.id == "kept-fits-limit").unwrap()
+    };
+    for (threads, option, window_bytes) in [(400, ";", 1 << 20), (1_500, " window=256KiB;", 256 << 10)] {
+        let text = report(&format!("{FAILURE}\n{}", settings(threads)));
+        assert!(text.contains(&format!("{FIX_1}{option}")), "{text}");
+        assert_eq!(check(threads, window_bytes).outcome, Outcome::Passes);
+    }
+    let failed = check(1_500, 1 << 20);
+    assert!(failed.outcome == Outcome::Fails && failed.says.en.contains(" %), and"), "{failed:?}");
+    assert!(failed.says.en.contains("Next: attach the agent again with a smaller window"), "{failed:?}");
+}
+
+#[test]
+fn a_threads_transfer_is_at_least_the_allocation_that_failed_in_it() {
+    let settings = "process.roles=broker\nlisteners=SSL://:9093\nnum.io.threads=20\nnum.replica.fetchers=16\n\
+                    remote.log.storage.system.enable=true\nremote.log.reader.threads=30\nfetch.max.bytes=1048576\n";
+    for (frame, term) in [
+        ("server.KafkaRequestHandler.run", "20 request handlers × 74.30 MiB"),
+        ("log.remote.RemoteLogReader.call", "30 remote-log readers × 74.30 MiB"),
+        ("server.ReplicaFetcherThread.doWork", "16 replica fetchers × 74.30 MiB"),
+    ] {
+        let failure = FAILURE.split_once('\n').unwrap().1.replace("network.Processor.poll", frame);
+        let text = report(&format!("{failure}\n{settings}"));
+        assert!(text.contains(&format!("(1) {term}")), "{text}");
+    }
 }

@@ -85,6 +85,22 @@ impl Jvm {
         self.list(&arrays)
     }
 
+    /// A list of 100 instances of a class of Kafka, with `bytes` in all.
+    pub(super) fn entries(&mut self, class: &str, bytes: usize) -> u64 {
+        let entries = [(); 100].map(|()| {
+            let id = self.writer.new_id();
+            let payload = self.large_at(id, bytes / 100);
+            self.kafka(class, &[("payload", payload)])
+        });
+        self.list(&entries)
+    }
+
+    /// The `Selector` of a client.
+    pub(super) fn selector(&mut self, is_closed: bool) -> u64 {
+        let inner = self.with_number("sun/nio/ch/EPollSelectorImpl", "closed", is_closed.into());
+        self.kafka("common/network/Selector", &[("nioSelector", inner)])
+    }
+
     /// The dump of a failure in `frames`, of which the first has the variable `local`.
     pub(super) fn failed(&mut self, frames: &[(&str, &str)], local: u64) -> Vec<u8> {
         let name = self.writer.text("jdbc:db?password=canary");
@@ -188,7 +204,7 @@ fn what_is_allocated_at_startup_is_the_cause_only_if_nothing_else_is() {
         (4, 0, MAIN, "fix set log.cleaner.dedupe.buffer.size="),
     ] {
         let mut jvm = Jvm::with_heap(heap_mib * MIB);
-        let (buffer, producers) = (jvm.filled(4 * MIB), jvm.filled(leak));
+        let (buffer, producers) = (jvm.filled(4 * MIB), jvm.entries("ProducerStateEntry", leak));
         jvm.keep("SkimpyOffsetMap", &[("bytes", buffer)]);
         jvm.keep("ProducerStateManager", &[("producers", producers)]);
         expect(&jvm.failed(&[frame], 0), &[fix]);
@@ -249,9 +265,13 @@ fn a_fetch_setting_is_not_proposed_for_what_it_does_not_limit() {
 fn hundreds_of_consumers_in_use_are_not_called_a_leak() {
     for (in_use, fix) in [(200, "If their number keeps growing"), (0, "fix reuse one client")] {
         let mut jvm = Jvm::with_heap(MIB);
-        let fetches = jvm.filled(MIB);
-        jvm.keep("clients/consumer/internals/FetchBuffer", &[("completedFetches", fetches)]);
-        (0..200).for_each(|_| jvm.keep("Selector", &[]));
+        for _ in 0..200 {
+            let (fetches, selector) = (jvm.bytes(MIB / 200), jvm.selector(false));
+            jvm.keep(
+                "clients/consumer/internals/FetchBuffer",
+                &[("completedFetches", fetches), ("selector", selector)],
+            );
+        }
         (0..in_use).for_each(|_| jvm.keep("KafkaConsumer", &[]));
         expect(&jvm.failed(&[MAIN], 0), &[fix]);
     }
@@ -286,7 +306,7 @@ fn the_deprecated_size_of_the_streams_cache_counts_unless_the_new_one_is_set() {
         let mut jvm = Jvm::with_heap(MIB);
         let values =
             jvm.map(&[("statestore.cache.max.bytes", size), ("cache.max.bytes.buffering", "500000000")]);
-        let caches = jvm.filled(MIB);
+        let caches = jvm.entries("LRUNode", MIB);
         jvm.keep("ThreadCache", &[("caches", caches)]);
         jvm.keep("StreamsConfig", &[("values", values)]);
         expect(&jvm.failed(&[MAIN], 0), &[now]);
@@ -347,12 +367,14 @@ fn a_value_that_is_in_force_is_not_proposed() {
     expect(&sink("app/SinkRecord", "500"), &["is already 500", "!=1000", "records from Writer.pending"]);
     expect(
         &sink("app/Offset", "60000"),
-        &["may be a leak", "connector \"files\"", "bound Writer.pending", "!flush"],
+        &["not one that the doctor knows", "connector \"files\"", "bound Writer.pending", "!flush"],
     );
 }
 
 #[test]
 fn a_fix_depends_on_the_release_and_on_the_brokers_settings() {
+    let entry =
+        |holder: &str| if holder.ends_with("Iterators") { "WindowIterator" } else { "SubmittedRecord" };
     for (holder, release, fix) in [
         ("SubmittedRecords.records", "3.2.0", "fix upgrade Connect from 3.2.0"),
         ("SubmittedRecords.records", "3.9.2", "fix find in the worker's log"),
@@ -364,7 +386,7 @@ fn a_fix_depends_on_the_release_and_on_the_brokers_settings() {
         ),
     ] {
         let mut jvm = Jvm::with_heap(MIB);
-        let ((class, field), value) = (holder.split_once('.').unwrap(), jvm.filled(MIB));
+        let ((class, field), value) = (holder.split_once('.').unwrap(), jvm.entries(entry(holder), MIB));
         jvm.keep(class, &[(field, value)]);
         jvm.release(release);
         jvm.broker(&[("message.max.bytes", "999999"), ("offsets.topic.num.partitions", "8")]);
@@ -594,6 +616,54 @@ fn a_queue_is_the_holder_and_its_thread_tells_why_it_is_full() {
             [state, fix, "10.0.0.1:9092 was unreachable"].iter().all(|part| headline.contains(part)),
             "{headline}"
         );
+    }
+}
+
+#[test]
+fn an_upgrade_is_not_proposed_for_a_release_that_has_the_patch() {
+    for (release, has_patch) in
+        [("3.9.2", false), ("4.2.2", true), ("4.3.1", false), ("4.4.0", true), ("5.0.0", true)]
+    {
+        let (mut jvm, _) = shop(1);
+        jvm.broker(&[]);
+        jvm.release(release);
+        let dump = jvm.failed(&[("org/apache/kafka/common/record/DefaultRecord", "readFrom"), MAIN], 0);
+        expect(
+            &dump,
+            &[if has_patch { "fix set max.decompressed.message.bytes=" } else { "fix upgrade to" }],
+        );
+    }
+}
+
+#[test]
+fn a_dump_that_ends_early_blames_no_small_holder() {
+    for (seen_bytes, phrases) in [
+        (MIB / 2, ["!Shop.catalog", "fix get a complete heap dump"]),
+        (3 * MIB, ["Unconfirmed: the dump ends too early", "fix get a complete heap dump"]),
+        (9 * MIB, ["!Unconfirmed", "fix bound Shop.catalog"]),
+    ] {
+        let mut jvm = Jvm::with_heap(12 * MIB);
+        let catalog = jvm.filled(seen_bytes);
+        jvm.root("app/Shop", "catalog", catalog);
+        let dump = jvm.failed(&[MAIN], 0);
+        expect(&dump[..dump.len() - 35], &phrases);
+    }
+}
+
+#[test]
+fn the_sizes_of_objects_follow_the_constants_of_the_jdk() {
+    for (array_header, reference, each_bytes) in [(12, 8, 8 + 16), (16, 4, 4 + 24), (16, 8, 8 + 24)] {
+        let mut jvm = Jvm::with_heap(MIB);
+        let statics = [
+            ("ARRAY_BYTE_BASE_OFFSET", Value::Long(array_header)),
+            ("ARRAY_OBJECT_INDEX_SCALE", Value::Int(reference)),
+        ];
+        jvm.writer.class("jdk/internal/misc/Unsafe", OBJECT, &[], &statics);
+        let arrays: Vec<_> = (0..1_000).map(|_| jvm.bytes(4)).collect();
+        let arrays = jvm.list(&arrays);
+        jvm.root("app/Main", "ALL", arrays);
+        let (_, heap) = diagnose(&jvm.failed(&[MAIN], 0), "");
+        assert_eq!(heap["holders"][0]["reached_bytes"].as_u64().unwrap() / 1_000, each_bytes, "{heap:#}");
     }
 }
 

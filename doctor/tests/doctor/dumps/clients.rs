@@ -221,7 +221,7 @@ fn clients_are_a_leak_by_their_share_of_the_heap() {
     {
         let mut jvm = Jvm::with_heap(catalog_bytes + MIB);
         let clients = jvm.many(30, |jvm, _, _| {
-            let (selector, metrics) = (jvm.kafka("Selector", &[]), jvm.filled(30_000));
+            let (selector, metrics) = (jvm.selector(false), jvm.filled(30_000));
             let metrics = jvm.kafka("common/metrics/Metrics", &[("metrics", metrics)]);
             jvm.kafka("KafkaAdminClient", &[("selector", selector), ("metrics", metrics)])
         });

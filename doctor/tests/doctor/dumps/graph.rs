@@ -218,7 +218,7 @@ fn the_holder_of_a_generated_heap_is_found_with_its_exact_sizes() {
         assert_eq!(holder["retained_bytes"], alone.reached(0) - alone.reached(collection), "{heap:#}");
         let (why, fix) = why_and_fix(&diagnosis);
         assert!(diagnosis.headline.what.en.contains("exhausted: Cache.entries holds"), "{diagnosis:?}");
-        assert!(why.starts_with("The holder is not part") && fix.contains("Cache.entries"), "{why} {fix}");
+        assert!(why.starts_with("The cause is not one") && fix.contains("Cache.entries"), "{why} {fix}");
     }
 }
 
@@ -242,25 +242,19 @@ pub(super) const VICTIM: &str = "java.lang.OutOfMemoryError: Java heap space\n\
 
 #[test]
 fn each_known_holder_gets_its_fix_whatever_the_log_suggests() {
-    let (broker, leaked) =
-        (&["kafka/network/SocketServer"][..], &["org/apache/kafka/common/network/Selector"; 12][..]);
+    let broker = &["kafka/network/SocketServer"][..];
     for (holder, entry, others, fix) in [
-        ("storage/ProducerStateManager.producers", "Entry", broker, "reuse producers"),
-        ("group/GroupMetadataManager.groupMetadataCache", "Entry", broker, "stable group.id"),
-        ("group/OffsetMetadataManager.offsets", "Entry", broker, "stable group.id"),
-        ("server/FetchSessionCacheShard.sessions", "Entry", broker, "session.cache.slots"),
+        ("storage/ProducerStateManager.producers", "ProducerStateEntry", broker, "reuse producers"),
+        ("server/FetchSessionCacheShard.sessions", "FetchSession", broker, "session.cache.slots"),
         ("network/KafkaChannel.receive", "Entry", broker, "queued.max.request.bytes=1048576 and socket"),
         ("network/KafkaChannel.receive", "Entry", &[], "fetch.max.bytes=1048576 in the consumer"),
-        ("network/KafkaChannel.send", "Entry", broker, "max.connections"),
-        ("server/DelayedProduce.status", "Entry", broker, "producer.purgatory"),
-        ("server/DelayedFetch.status", "Entry", broker, "fetch.purgatory"),
+        ("network/KafkaChannel.send", "FetchRequest", broker, "max.connections"),
         ("server/DelayedRemoteFetch.remoteFetchResults", "Entry", broker, "remote.log.reader.threads"),
         ("storage/RemoteIndexCache.internalCache", "Entry", broker, "index.file.cache"),
         ("storage/SkimpyOffsetMap.bytes", "Entry", broker, "dedupe.buffer.size"),
         ("clients/FetchBuffer.completedFetches", "Entry", &[], "in the consumer"),
         ("clients/RecordAccumulator.topicInfoMap", "Entry", &[], "buffer.memory"),
-        ("common/network/KafkaChannel.receive", "Entry", leaked, "close every consumer"),
-        ("streams/NamedCache.cache", "Entry", &[], "statestore.cache.max.bytes"),
+        ("streams/NamedCache.cache", "LRUNode", &[], "statestore.cache.max.bytes"),
         ("sink/Writer.openFiles", "SinkRecord", &[], "flushes Writer.openFiles"),
         ("shop/Indexer.pending", "ConsumerRecord", &[], "bound Indexer.pending to 1012 entries, or pause"),
     ] {
@@ -400,7 +394,7 @@ fn the_stacks_of_virtual_threads_are_counted() {
     const CHUNK: &str = "jdk/internal/vm/StackChunk";
     let mut jvm = Jvm::new(8);
     jvm.writer.class(CHUNK, OBJECT, &[("parent", 2), ("size", 10)], &[]);
-    let threads = [100_000, 200_000, u32::MAX].map(|words| {
+    let threads = [100_000, 100_000, 100_000, u32::MAX].map(|words| {
         let chunk = jvm.writer.new_id();
         jvm.writer.instance(chunk, CHUNK, &[Value::Ref(0), Value::Int(words)]);
         jvm.object("jdk/internal/vm/Continuation", &[("tail", chunk)])
@@ -409,7 +403,7 @@ fn the_stacks_of_virtual_threads_are_counted() {
     jvm.root("app/Main", "THREADS", threads);
     jvm.fail(threads);
     let (diagnosis, heap) = diagnose(&jvm.dump(), "");
-    assert_eq!(heap["holders"][0]["reached_bytes"], 3 * 24 + 8 * 300_000, "{heap:#}");
+    assert_eq!(heap["holders"][0]["reached_bytes"], 4 * 24 + 8 * 300_000, "{heap:#}");
     assert!(why_and_fix(&diagnosis).1.contains("number of virtual threads"), "{diagnosis:?}");
 }
 

@@ -247,7 +247,14 @@ fn the_report_comes_to_the_conclusions_of_the_incident() {
     assert_eq!(findings[0].id, "direct-memory-exhausted", "{findings:#?}");
     let headline = weir_doctor::findings::Headline::of(&findings);
     assert_eq!((&headline.what, headline.why.as_ref()), (&exhausted.title, Some(&kept.title)));
-    assert!(kept.title.en.contains("99 % of the memory held. A GC does not free"), "{kept:?}");
+    for part in [
+        "99 % of the memory held: 67 % in 200 remote-log readers × up to 55.00 MiB (remote.log.reader.threads=200, fetch.max",
+        "; 19 % in 40 network threads of SASL",
+        "; 11 % in 40 request handlers",
+        "max.message.bytes). A GC does not free",
+    ] {
+        assert!(kept.title.en.contains(part), "{part}: {kept:?}");
+    }
     let cure = headline.cure.unwrap();
     assert!(cure.action.en.contains("weir-agent.jar attach"), "{cure:?}");
     assert_eq!(cure.frees_bytes, Some(frees[0]));

@@ -2,6 +2,8 @@
 
 mod causes;
 mod clients;
+mod conditions;
+mod facts;
 mod figures;
 mod graph;
 mod holders;
