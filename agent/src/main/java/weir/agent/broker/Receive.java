@@ -153,10 +153,10 @@ final class Receive extends Transfer implements Pool.Holder {
         if ((state == State.ARRIVED || state == State.QUEUED && !lease.isGranted()) && !fitsBesideState()) {
             measure();
         }
-        if (state == State.MEASURING && measurement.isDone() && measurement.join() != Outcome.FITS) {
+        if (state == State.MEASURING && measurement.isDone() && !mayTry(measurement.join())) {
             state = State.REFUSED;
         } else if (state == State.ARRIVED || state == State.MEASURING && measurement.isDone()) {
-            // In a JVM that does not collect on request, only the allocation itself can tell.
+            // Without a collection, only the allocation itself can tell.
             isUnmeasurable = state == State.MEASURING && !fitsBesideState();
             lease = pool.request(this, use(), chargedBytes);
             state = State.QUEUED;
@@ -176,6 +176,10 @@ final class Receive extends Transfer implements Pool.Holder {
     /** The request can wait for other work, but not for Kafka's own state. */
     private boolean fitsBesideState() {
         return !isLarge() || chargedBytes <= budget.heap.capacityBytes - budget.heap.stateBytes();
+    }
+
+    private boolean mayTry(Outcome outcome) {
+        return outcome == Outcome.FITS || outcome == Outcome.NO_BUDGET && chargedBytes <= budget.heap.mostFreeBytes();
     }
 
     private void measure() {

@@ -21,6 +21,7 @@ public final class LiveHeap {
     /** A collection has run at some time since the last sample, so it has seen at least this much work. */
     private final AtomicLong leastWorkBytes = new AtomicLong();
     private volatile long stateBytes;
+    private volatile long leastStateBytes = Long.MAX_VALUE;
     private volatile Footprint footprint = Footprint.EXACT;
     private Heap heap;
 
@@ -41,7 +42,7 @@ public final class LiveHeap {
         }
         Heap.Sample latest = heap.takeSample();
         apply(latest);
-        return latest != null && (latest.isFull || heap.isConcurrent());
+        return isFull(latest);
     }
 
     /** Counts work that has been allocated, or with a negative number, work that has become garbage. */
@@ -62,6 +63,11 @@ public final class LiveHeap {
         return capacityBytes - stateBytes - workBytes();
     }
 
+    /** What would be free if all that the state has grown since its least value were old garbage. A full collection resets that value. */
+    public long mostFreeBytes() {
+        return capacityBytes - Math.min(stateBytes, leastStateBytes) - workBytes();
+    }
+
     public long footprintBytes(long arrayBytes) {
         return footprint.of(arrayBytes);
     }
@@ -70,5 +76,10 @@ public final class LiveHeap {
         long leastBytes = leastWorkBytes.getAndSet(workBytes());
         long collectedBytes = latest == null ? stateBytes : latest.liveBytes - leastBytes;
         stateBytes = Math.max(0, Math.min(collectedBytes, Collector.usedBytes() - workBytes()));
+        leastStateBytes = isFull(latest) ? stateBytes : Math.min(leastStateBytes, stateBytes);
+    }
+
+    private boolean isFull(Heap.Sample latest) {
+        return latest != null && (latest.isFull || heap.isConcurrent());
     }
 }

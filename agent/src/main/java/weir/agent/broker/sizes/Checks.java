@@ -93,7 +93,6 @@ final class Checks implements Handler {
                 return end(work, (Throwable) value);
             case CLEANING:
                 work.cleanedPartition = canPostpone ? Members.get(argument, "topicPartition") : null;
-                work.hasCleaningCollected = false;
                 return value;
             case UNCLEANABLE:
                 canPostpone = true;
@@ -141,6 +140,7 @@ final class Checks implements Handler {
 
     private void forgetBatch(Work work) {
         work.keptBytes = 0;
+        work.objectBytes = 0;
         work.bufferBytes = 0;
         work.forgetRecord();
         if (work.large != null) {
@@ -170,13 +170,14 @@ final class Checks implements Handler {
             case TAGGED_FIELD:
             case ELEMENT:
                 work.keptBytes += ELEMENT_BYTES + work.recordBytes + work.headerBytes;
+                work.objectBytes += ELEMENT_BYTES + Math.min(work.recordBytes, RECORD_BYTES) + work.headerBytes;
                 work.forgetRecord();
                 check(work, 0);
                 break;
             case RECORD:
                 work.forgetRecord();
                 check(work, number);
-                work.recordBytes = RECORD_BYTES + number;
+                work.recordBytes = RECORD_BYTES + budget.heap.footprintBytes(number);
                 break;
             case SKIPPED_RECORD:
                 // The cleaner will have to allocate each record, although it may keep none.

@@ -70,14 +70,15 @@ final class LargeWorks {
             work.large.afterEnd = () -> collections.collectLaterFor(() -> neededBytes + heap.largeBytes <= heap.freeBytes());
             throw end(work, bytes, Outcome.NO_BUDGET);
         }
-        Outcome outcome = collections.collectFor(fits, work.large.assuredBytes > 0);
-        if (outcome == Outcome.FITS) {
+        // The batches of a steady load leave old garbage, which the JVM collects by itself. They must not depend on the budget.
+        boolean probablyFits = bytes + work.objectBytes <= heap.mostFreeBytes();
+        long countBefore = collections.count();
+        Outcome outcome = collections.collectFor(fits, work.large.assuredBytes > 0 && !probablyFits);
+        if (outcome == Outcome.FULL || outcome == Outcome.NO_BUDGET && !probablyFits) {
+            throw end(work, bytes, outcome);
+        } else if (collections.count() > countBefore) {
             // Half of the free heap allows for the lower bounds, and a work that keeps growing needs only a few collections.
             work.large.assuredBytes = neededBytes + Math.max(0, heap.freeBytes() - bytes) / 2;
-            work.hasCleaningCollected = work.kind == Hook.COMPACT;
-        } else if (outcome == Outcome.FULL || !work.hasCleaningCollected) {
-            // A cleaning that has used up the budget goes on unmeasured, because each new attempt would use it up at the same batch.
-            throw end(work, bytes, outcome);
         }
     }
 

@@ -15,6 +15,8 @@ final class Work {
     boolean isForCompactedTopic;
     /** The elements and records that Kafka has added to its collections, with the copies of their headers. */
     long keptBytes;
+    /** The part of that which is small objects. They can need twice as much. */
+    long objectBytes;
     /** The latest record and its headers. The next record replaces them, unless Kafka keeps them. */
     long recordBytes;
     long headerBytes;
@@ -27,8 +29,6 @@ final class Work {
     Throwable refusal;
     /** Null unless the thread is a cleaner. It stays from one work to the next. */
     Object cleanedPartition;
-    /** The cleaning of that partition has had a forced collection. */
-    boolean hasCleaningCollected;
 
     long bytes() {
         return keptBytes + recordBytes + headerBytes + bufferBytes;

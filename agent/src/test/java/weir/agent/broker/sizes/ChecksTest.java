@@ -180,17 +180,14 @@ class ChecksTest {
     }
 
     @Test
-    void aCleaningOfManyLargeBatchesNeedsTimeForOnlyOneCollection() {
-        use(Budgets.withTimeForOneCollection());
+    void batchesThatLeaveOldGarbageNeedNoTimeForCollections() {
+        use(Budgets.withoutTime());
+        fillHeapTo(20);
         cleanerTurnsToThePartition();
-        for (int batch = 0; batch < 3; batch++) {
-            // The previous batch has become old garbage.
-            fillHeapTo(100);
-            live.clear();
-            assertEquals(ACCEPTED, record(Hook.COMPACT, 60));
+        for (int batch = 0; batch < 10; batch++) {
+            assertEquals(ACCEPTED, work(batch % 2 == 0 ? Hook.VALIDATE : Hook.COMPACT, () -> grow(2500)));
         }
-        cleanerTurnsToThePartition();
-        assertEquals(ABORTED, record(Hook.COMPACT, 60));
+        assertEquals(RETRY, work(Hook.VALIDATE, this::growForEver));
     }
 
     @Test
@@ -232,8 +229,12 @@ class ChecksTest {
     }
 
     private void growForEver() {
+        grow(Integer.MAX_VALUE);
+    }
+
+    private void grow(int count) {
         List<byte[]> records = new ArrayList<>();
-        while (true) {
+        while (records.size() < count) {
             call(Hook.RECORD, 30_000);
             records.add(new byte[30_000]);
             call(Hook.ELEMENT, 0);
