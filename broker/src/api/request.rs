@@ -310,12 +310,13 @@ impl Request {
     }
 
     /// Runs a group coordinator command. If the request has to wait, its memory moves to the budget for waiting requests.
-    pub(crate) async fn coordinate(
+    pub(crate) fn coordinate(
         &mut self,
         slot: &Slot,
         command: Command,
-    ) -> Result<GroupReply, ErrorCode> {
-        self.coordinate_resolved(slot, command, &[]).await
+    ) -> impl Future<Output = Result<GroupReply, ErrorCode>> {
+        // An async function would hold a second copy of the command while a member waits.
+        self.coordinate_resolved(slot, command, &[])
     }
 
     /// As [`Request::coordinate`], with the id for which the handler has accepted each topic of an OffsetCommit.
