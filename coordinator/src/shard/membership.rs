@@ -132,12 +132,13 @@ impl Turn<'_> {
         match group.state() {
             GroupState::PreparingRebalance => self.refuse_sync(token, GroupError::RebalanceInProgress),
             GroupState::CompletingRebalance => {
-                group.clear_pending_sync(member_id);
                 self.park_sync(group, member_id, token);
                 // If the leader repeats SyncGroup while its assignment is being appended, the new request only waits for
                 // that append.
                 if group.is_leader(member_id) && group.sync_in_flight != Some(group.generation) {
                     self.store_assignment(group, request.assignments);
+                } else {
+                    group.clear_pending_sync(member_id);
                 }
             }
             _ => {
@@ -161,12 +162,13 @@ impl Turn<'_> {
             })
             .collect();
         let size_bytes: usize = assignments.iter().map(|(_, assignment)| assignment.len()).sum();
+        let leader = group.leader_or_empty();
         if let Err(error) = self.admit_bytes(&group.id, size_bytes) {
-            // The generation stays, and the other members wait on. The leader is alive, and will send its assignment again.
-            let leader = group.leader_or_empty();
+            // The generation stays, and the other members wait on. The leader must send its assignment again before the deadline.
             self.release_sync(group, &leader, SyncGroupReply::refused(error));
             return self.touch(group, &leader);
         }
+        group.clear_pending_sync(&leader);
         let of: HashMap<&str, &Arc<[u8]>> = assignments.iter().map(|(id, bytes)| (&**id, bytes)).collect();
         let record = self.group_record(group, size_bytes, |member| {
             of.get(&*member.id).map_or_else(|| Arc::from([]), |bytes| Arc::clone(bytes))

@@ -17,15 +17,8 @@ use crate::typed_groups::streams_join;
 const GROUPS: [&str; 3] = ["g", "h", "i"];
 const MAX_APPEND_BYTES: usize = 2_500;
 /// The fields that only say when something is due. A refused request shows that its sender is alive.
-const TIMERS: [&str; 7] = [
-    "now_ms",
-    "session_deadline_ms",
-    "wake_ms",
-    "registered_wake_ms",
-    "next_assignment_ms",
-    "pending_sync",
-    "sync_deadline_ms",
-];
+const TIMERS: [&str; 5] =
+    ["now_ms", "session_deadline_ms", "wake_ms", "registered_wake_ms", "next_assignment_ms"];
 /// What a heartbeat derives from the topics after a restart.
 const CACHES: [&str; 2] = ["topics_version", "lacks_state"];
 

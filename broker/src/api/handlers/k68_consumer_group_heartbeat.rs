@@ -112,9 +112,13 @@ async fn respond(
         }
     }
     drop(image);
-    // A join or a leave that is refused because it cannot wait must not have changed its group. Other heartbeats keep their
-    // member's session alive even then.
-    if heartbeat.request.member_epoch <= 0 && !request.may_wait_for_peers() {
+    // A heartbeat that cannot wait for its records must not change its group. Its member is alive, and keeps its partitions.
+    if !request.may_wait_for_peers() {
+        groups
+            .submit_with(&slot, |shard, now_ms, token| {
+                shard.keep_consumer_alive(now_ms, token, &heartbeat.request)
+            })
+            .ok();
         return Ok(Err((ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, None)));
     }
 
@@ -127,8 +131,7 @@ async fn respond(
     });
     let written = match submitted {
         Ok(written) => Ok(written),
-        Err(waiting) if request.may_wait_for_peers() => waiting.response().await,
-        Err(_) => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
+        Err(waiting) => waiting.response().await,
     };
     let mut response = match (written, outcome) {
         (Ok(GroupReply::Heartbeat(written)), Some(outcome)) => {

@@ -76,6 +76,21 @@ impl Shard {
         (outcome, effects)
     }
 
+    /// Restarts the session of a member whose heartbeat the broker refuses, and changes nothing else.
+    #[doc(hidden)]
+    pub fn keep_consumer_alive(&mut self, now_ms: i64, token: Token, request: &Request) -> Effects {
+        let mut effects = Effects::default();
+        let (groups, mut turn) = self.turn(now_ms, &mut effects);
+        if let Some(group) = groups.get_mut(request.group_id.as_str())
+            && let Some(context) = turn.context(&group.id)
+            && let Some(consumer) = &mut group.consumer
+        {
+            consumer.touch(&request.member_id, now_ms, context.settings.session_timeout_ms);
+        }
+        turn.respond_now(token, Reply::Heartbeat(Ok(())));
+        effects
+    }
+
     /// Validates the request; returns the id of its group, which exists or may be created.
     fn group_for(
         &mut self,

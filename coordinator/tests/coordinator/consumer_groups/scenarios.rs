@@ -85,6 +85,18 @@ fn members_that_miss_the_rebalance_or_the_session_timeout_are_removed() {
 }
 
 #[test]
+fn a_heartbeat_that_the_broker_refuses_only_restarts_its_session() {
+    let (mut world, all) = with_a(settings());
+    for _ in 0..3 {
+        world.advance(SESSION_MS - 1);
+        world.keep_alive(&beat("a", -1, &[]));
+        world.keep_alive(&beat("b", 0, &[]));
+    }
+    assert_eq!(world.group().members().len(), 1);
+    assert_eq!(step(&mut world, beat("a", 2, &all)).0, 2);
+}
+
+#[test]
 fn assignments_wait_for_their_interval() {
     let (mut world, _) = with_a(ConsumerSettings::default());
     assert_eq!(step(&mut world, beat("b", 0, &[])).0, 2);

@@ -228,6 +228,13 @@ impl World {
         outcome
     }
 
+    /// What the broker does with a heartbeat that it refuses.
+    pub(crate) fn keep_alive(&mut self, request: &ConsumerGroupHeartbeatRequest) {
+        let token = self.token();
+        let effects = self.shard.keep_consumer_alive(self.now_ms, token, request);
+        self.absorb(effects);
+    }
+
     pub(crate) fn group(&self) -> ConsumerGroupView<'_> {
         self.shard.consumer_group(GROUP).unwrap()
     }
