@@ -128,7 +128,8 @@ def test_topic_command(t):
 
     topic("--delete", "-t", dotted)
     equal(topic("--list", "-t", f"{prefix}.*").split(), [dashed], "topics after deleting a name with a dot")
-    equal(topic.fails("does not exist", "--delete", "-t", f"{absent},{dashed}"), f"Deleted topic {dashed}.\n", "output")
+    equal(topic.fails("nothing was deleted", "--delete", "-t", f"{absent},{dashed}"), "", "output")
+    equal(topic("--delete", "-t", f"{absent},{dashed}", "--if-exists"), f"Deleted topic {dashed}.\n", "output")
     t.prove("create, list, describe with filters, alter and delete; a name is not a pattern")
 
 

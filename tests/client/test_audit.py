@@ -71,6 +71,8 @@ ALICE = "--allow-principal User:alice --operation Read"
 # Each topic has two partitions with six records, which are an hour apart. Each group is at offset 1 of orders.
 SLIPS = [
     Case("topic delete records orders", 1, "nothing was deleted"),
+    Case("topic delete records,orders", 1, "nothing was deleted"),
+    Case("topic alter orders,6 --partitions 6", 1, "nothing was changed"),
     Case("topic alter orders 6 --partitions 6", 1, "nothing was changed"),
     Case("topic delete orders --dry-run", 2, "unexpected argument"),
     Case("topic list orders --delete", 2, "cannot be used"),
@@ -81,6 +83,8 @@ SLIPS = [
     Case("group --delete offsets --group billing", 1, "nothing was changed"),
     Case("group delete billing dry-run", 1, "nothing was changed"),
     Case("group delete-offsets billing from --topic orders", 1, "nothing was changed"),
+    Case("group delete-offsets billing --topic orders,0", 1, "nothing was changed"),
+    Case("group delete-offsets billing --topic orders --topic 0", 1, "nothing was changed"),
     Case("group reset-offsets billing orders --all-topics --to-latest --execute", 1, "nothing was changed"),
     Case(f"{RESET} earliest --to-latest --execute", 1, "nothing was changed"),
     Case("group delete --all-groups billing", 2, "cannot be used"),
@@ -128,6 +132,8 @@ DOUBTS = [
     Case(f"{RESET} --to-current --execute", 1, "no result", edits={"OffsetFetchResponse": without_partition(1)}),
     Case(f"{RESET}:0 --by-duration PT3H --execute", 0, "", {"billing in orders-0": 3}, NO_SEARCH_RESULT),
     Case("group reset-offsets billing --all-topics --to-latest --execute", 0, "no committed offsets", edits={"OffsetFetchResponse": emptied}),
+    Case("group reset-offsets billing --topic guarded:0 --by-duration PT1M --export", 0, "(?s)guarded,0,6.*guarded-0 rests on .* needs Read"),
+    Case("records delete unruled --all --dry-run", 0, "Kafka 3 refuses"),
     Case("group delete --all-groups", 0, "^$", edits={"ListGroupsResponse": emptied}),
     Case("group delete --all-groups --idle-for PT1H --timeout 2000", 1, "cannot read",
          edits={"FetchResponse": lambda body: body["responses"].clear()}),
@@ -217,6 +223,7 @@ def prepare(t) -> None:
     topic("create", "orders", "a", "b", "guarded", "open", "--partitions", 2,
           "--config", "retention.ms=-1", "--config", "leader.replication.throttled.replicas=*")
     topic("create", "compacted", "--partitions", 1, "--config", "cleanup.policy=compact")
+    topic("create", "unruled", "--partitions", 1, "--config", "cleanup.policy=")
     t.run(t.weir, "produce", "compacted", "-k", "key", "-b", t.bootstrap, stdin="kept\n")
     for name in ("orders", "a", "guarded"):
         fill(t, name, 2, 6)

@@ -270,7 +270,76 @@ def move_beside_other_partitions(test, cluster):
     reassign("execute", plan)
     equal(reassign.json("watch", plan)[0]["replicas"], [2], "the replicas after the rollback plan of Kafka's tool")
     check("is completed" in tool("--verify", "--preserve-throttles"), "Kafka's tool sees another state")
+    plan.write_text(reassign("generate", limited))
+    check("unmoved_replicas" in plan.read_text() and "is completed" in tool("--verify", "--preserve-throttles"), "a plan with a mark")
     test.prove("only moves are throttled, other throttles stay, a move is not under-replication, and Kafka's rollback plan works")
+
+
+@pytest.mark.jvm
+@pytest.mark.seconds(30)
+def test_only_the_throttles_of_moves_are_removed(test):
+    lists = [f"{side}.replication.throttled.replicas" for side in ("leader", "follower")]
+    rates, plan = [name.replace("replicas", "rate") for name in lists], test.scratch / "plan.json"
+    with Cluster(test, [WEIR] * 3, properties={"replica.fetch.max.bytes": 100_000, "replica.fetch.response.max.bytes": 100_000}) as cluster:
+        cluster.weir = str(brokers.BINARY)
+        reassign = Command(cluster, "reassign")
+
+        def write(topic, *replicas, **fields):
+            entries = [{"topic": topic, "partition": index, "replicas": ids, **fields} for index, ids in enumerate(replicas)]
+            plan.write_text(json.dumps({"partitions": entries}))
+
+        def expect(topic, values, ids):
+            expected = {(topic, name): value for name, value in zip(lists, values, strict=False)}
+            expected |= {(str(node), name): "1024" for node in ids for name in rates}
+            wait_until(lambda: throttles(cluster, topic) == expected, lambda: f"{expected}, not {throttles(cluster, topic)}")
+
+        def filled(replicas, configs):
+            topic = cluster.create_topic(replicas, configs)
+            for _ in range(12):
+                equal(cluster[1].wire().produce(topic, 0, wire.batch([bytes(300_000)]))[0], 0, "Produce")
+            return topic
+
+        # Permanent throttles. With rates on both brokers, only the mark of a generated plan tells the last from a move.
+        for replicas, values, ids in (([[1]], ["0:3", "0:1,0:2"], [1]), ([[1], [1]], ["0:1,1:1", "5:2"], [1]),
+                                      ([[1, 2]], ["0:1", "0:2"], [1]), ([[1, 2]], ["0:1", "0:2"], [1, 2])):
+            topic = cluster.create_topic(replicas, dict(zip(lists, values, strict=True)))
+            cluster.alter(ids[-1], dict.fromkeys(rates, 1024), kind=4)
+            expect(topic, values, ids)
+            write(topic, *replicas)
+            if len(ids) == 2:
+                plan.write_text(reassign("generate", topic, "--broker-list", "1,2"))
+            for _ in ("the plan", "its rollback"):
+                rollback = reassign("execute", plan, "--throttle", "1MiB").splitlines()[1]
+                check("have no throttles" in reassign("verify", plan) and f"replicas of {topic}-0" in reassign.stderr, reassign.stderr)
+                expect(topic, values, ids)
+                plan.write_text(rollback)
+
+        # Partition 1 is empty, so its move has ended before the cancellation.
+        topic = filled([[1], [2]], {})
+        write(topic, [2], [3])
+        reassign("execute", plan, "--throttle", 1024)
+        cluster.wait_partition(topic, 1, lambda it: it["replicas"] == [3], "the end of one move")
+        equal([it["partition"] for it in reassign.json("cancel", "--all")], [0], "the cancelled moves")
+        expect(topic, [], [])
+
+        wildcard, topic = filled([[1]], dict.fromkeys(lists, "*")), cluster.create_topic([[3]])
+        write(wildcard, [2])
+        reassign("execute", plan, "--throttle", 1024)
+        check("will leave the rates" in reassign.stderr, reassign.stderr)
+        write(topic, [1])
+        reassign("execute", plan, "--throttle", 1024, "--additional")
+        reassign("watch", plan)
+        check("brokers 1 keep their rates" in reassign.stderr, reassign.stderr)
+        expect(topic, [], [1, 2])
+
+        topic = cluster.create_topic([[1, 3]])
+        cluster[3].stop()
+        cluster.wait_fenced(3)
+        write(topic, [1, 3], log_dirs=["any", "/data"])
+        for action in ("verify", "watch", "cancel"):
+            reassign(action, plan)
+            check("broker 3 is not active" in reassign.stderr, reassign.stderr)
+    test.prove("permanent throttles stay, ended moves lose theirs, a move of a topic with * keeps its rates, and a broker may be down")
 
 
 def test_a_plan_may_name_only_the_directory_that_a_replica_gets_anyway(test):

@@ -275,3 +275,21 @@ def test_a_reset_confirms_an_offset_of_a_tiered_topic_only_up_to_a_limit(test):
             equal(group.rows("reset-offsets", "g", "--topic", topic, "--by-duration", "P7D")[0]["NEW-OFFSET"], "300", "the offset")
             equal(f"{topic}-0 rests on the broker's search" not in group.stderr, is_confirmed, group.stderr)
     test.prove("200 MiB are read to confirm an offset, and 299 MiB lead to a warning")
+
+
+@on(*ALL)
+@pytest.mark.seconds(15)
+def test_a_reset_to_the_end_reads_from_the_start_and_names_what_it_leaves_out(t):
+    group, client, old_ms = Command(t, "group"), Wire(t.bootstrap), batches.now_ms() - 30 * DAY_MS
+    large = [batches.build([bytes(1 << 20)] * 10, old_ms + n * 1000, codec="zstd") for n in range(35)]
+    for written, expected, says in (
+        ([frames.batch([b"undated"], -1), frames.batch([b"old"], old_ms)], 0, "has no timestamp"),
+        (large, 350, "not all were checked"),
+        (large[::-1], 350, "reading up to"),
+    ):
+        topic = t.topic(retention_ms=-1)
+        for batch in written:
+            equal(client.produce(topic, 0, batch)[0], 0, "Produce")
+        resets = group.json("reset-offsets", "-G", t.name("a"), "-G", t.name("b"), "--topic", topic, "--by-duration", "P7D")
+        equal(([it["offsets"][0]["new_offset"] for it in resets], group.stderr.count(says)), ([expected] * 2, 1), group.stderr)
+    t.prove("an undated record stops a reset, more than 256 MiB are read only after a notice, and groups share the search")

@@ -25,8 +25,8 @@ pub(super) enum Stop {
     Found(i64),
     /// At a record without a timestamp. All records before this offset are older.
     Undated(i64),
-    /// At the limit of bytes.
-    Unfinished,
+    /// At the limit of bytes. All records before this offset are older.
+    Unfinished(i64),
 }
 
 /// The stop of each partition, or why its records cannot be read.
@@ -73,7 +73,10 @@ pub(super) async fn read(
             reading.stop_where(|_| true, &Err(format!("no record has arrived for {ms} ms{cause}")));
         }
         if read_bytes > max_bytes {
-            reading.stop_where(|_| true, &Ok(Stop::Unfinished));
+            let unread = std::mem::take(&mut reading.ranges).into_iter();
+            reading
+                .stops
+                .extend(unread.map(|(partition, range)| (partition, Ok(Stop::Unfinished(range.start)))));
         }
         if reading.ranges.len() < unfinished {
             consumer.assign(reading.ranges.keys().cloned())?;

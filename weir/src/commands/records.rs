@@ -148,6 +148,11 @@ impl Delete {
             Some(policy) if policy.contains("compact") && !policy.contains("delete") => {
                 return Err(format!("topic {name:?} is compacted; {NEEDS_DELETE_POLICY}").into());
             }
+            Some(policy) if self.dry_run && !policy.contains("delete") => {
+                warn(&format!(
+                    "topic {name:?} has an empty cleanup.policy, for which Kafka 3 refuses the deletion"
+                ));
+            }
             None if self.dry_run => {
                 warn(&format!(
                     "the cleanup.policy of topic {name:?} was not checked, because that needs DescribeConfigs"
@@ -171,7 +176,7 @@ impl Delete {
                     "records of {partition} have no timestamps, the first at offset {offset}, so none was deleted there; use \
                      --before-offset"
                 )),
-                Some(Ok(Stop::Unfinished)) => {
+                Some(Ok(Stop::Unfinished(_))) => {
                     Err(format!("{partition} was not read to its first newer record"))
                 }
                 Some(Err(cause)) => Err(format!(

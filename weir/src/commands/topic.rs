@@ -248,7 +248,9 @@ impl Arguments {
             }
         }
         // A word that is no topic shows that something else was meant, as in `weir topic delete records orders`.
-        if (self.delete || self.alter) && selections.len() > 1 && !missing.is_empty() {
+        let is_one = matches!(selections, [Selection::Pattern(_)])
+            || matches!(selections, [Selection::Names(names)] if names.len() == 1);
+        if (self.delete || self.alter) && !is_one && !missing.is_empty() {
             let (missing, done) = (missing.join(", "), if self.delete { "deleted" } else { "changed" });
             return Err(format!("{missing}, so nothing was {done}; correct the names").into());
         }

@@ -125,8 +125,10 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
         }
         let mut topics = Vec::new();
         for topic in arguments.topic.iter().flatten() {
-            let partitions = report.note(topic.resolve(admin).await);
-            topics.extend(partitions.map(|partitions| (&topic.name, Vec::from_iter(partitions.into_keys()))));
+            // A name that is no topic shows that something else was meant, as in `--topic orders,0`.
+            let partitions =
+                topic.resolve(admin).await.map_err(|error| format!("{error}, so nothing was changed"))?;
+            topics.push((&topic.name, Vec::from_iter(partitions.into_keys())));
         }
         for group in &groups {
             if arguments.delete {

@@ -7,8 +7,9 @@ use clap::{ArgGroup, Args, value_parser};
 use serde_json::json;
 use weir_client::{AclOperation, Admin, ErrorCode, OffsetAndMetadata, TopicPartition};
 
-use super::{Arguments, by_time, csv, find, not_found};
-use crate::commands::admin::{AdminArgs, Outcome, Report, optional, wrong_arguments};
+use super::by_time::Search;
+use super::{Arguments, csv, find, not_found};
+use crate::commands::admin::{Outcome, Report, optional, wrong_arguments};
 use crate::commands::connection::{read_text, warn};
 use crate::commands::offsets::{Log, ago_ms, datetime_ms, logs};
 use crate::commands::partitions::{require_permissions, topics_of};
@@ -89,9 +90,11 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), String> {
         if let Some(file) = file.as_ref().filter(|_| arguments.all_groups) {
             groups = file.keys().flatten().cloned().collect();
         }
+        let time = reset.to_datetime.or(reset.by_duration);
+        let mut search = time.map(|ms| Search::new(&arguments.admin, ms, reset.export && !reset.execute));
         let mut rows = Vec::new();
         for group in &groups {
-            match reset.reset(admin, &arguments.admin, group, &scope, file.as_ref()).await {
+            match reset.reset(admin, search.as_mut(), group, &scope, file.as_ref()).await {
                 Ok(changes) => rows.extend(reset.show(group, is_single, changes, report)),
                 Err(error) => {
                     report.change(json!({ "group": group, "offsets": [] }), "executed", Err(error), None)
@@ -126,7 +129,7 @@ impl ResetArgs {
     async fn reset(
         &self,
         admin: &Admin,
-        arguments: &AdminArgs,
+        search: Option<&mut Search<'_>>,
         id: &str,
         scope: &BTreeSet<TopicPartition>,
         file: Option<&csv::Plans>,
@@ -164,11 +167,11 @@ impl ResetArgs {
             Some(_) => admin.group_offsets_in(id, &partitions).await?,
             None => BTreeMap::new(),
         };
-        let at_time = match self.to_datetime.or(self.by_duration) {
-            Some(ms) => Some(by_time::offsets(admin, arguments, &logs, ms).await?),
+        let at_time = match search {
+            Some(search) => Some(search.offsets(admin, &logs).await?),
             None => None,
         };
-        let plan = self.plan(id, &logs, &committed, at_time.as_ref().or(from_file))?;
+        let plan = self.plan(id, &logs, &committed, at_time.or(from_file))?;
         if group.is_none() {
             warn(&format!("group {id:?} did not exist; --execute creates it"));
         }

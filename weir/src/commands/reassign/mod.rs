@@ -16,7 +16,7 @@ use serde_json::json;
 use weir_client::{Admin, ErrorCode, Reassignment, TopicPartition};
 
 use self::placement::Racks;
-use self::plan::{Dirs, Plan};
+use self::plan::{Dirs, Document, Plan, Unmoved};
 use self::progress::{Progress, State};
 use super::admin::{AdminArgs, Outcome, Report, commas, counted, wrong_arguments};
 use super::connection::warn;
@@ -127,11 +127,11 @@ fn rate(text: &str) -> Result<u64, &'static str> {
 }
 
 impl PlanFile {
-    fn read(&self) -> Result<Option<(Plan, Dirs)>, String> {
+    fn read(&self) -> Result<Option<Document>, String> {
         self.plan.as_deref().or(self.reassignment_json_file.as_deref()).map(plan::read).transpose()
     }
 
-    fn require(&self) -> Result<(Plan, Dirs), String> {
+    fn require(&self) -> Result<Document, String> {
         Ok(self.read()?.unwrap_or_else(|| {
             wrong_arguments("name the file of a plan, as `weir reassign generate` prints it")
         }))
@@ -143,21 +143,21 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, String> {
     match &arguments.action {
         Action::Generate(generate) => generate.run()?,
         Action::Execute(execute) => {
-            let (plan, dirs) = execute.file.require()?;
+            let Document { plan, dirs, .. } = execute.file.require()?;
             execute.admin.run(async |admin, report| execute.start(admin, &plan, &dirs, report).await)?;
         }
         Action::List(args) => args.run(async |admin, report| {
             Progress::take(admin, &mut Figures::new(admin, args.timeout()), None).await?.show(report);
             Ok(())
         })?,
-        Action::Verify(finish) => return finish.verify(Some(finish.file.require()?), false),
-        Action::Watch(finish) => return finish.verify(finish.file.read()?, true),
+        Action::Verify(finish) => return finish.verify(Some(&finish.file.require()?), false),
+        Action::Watch(finish) => return finish.verify(finish.file.read()?.as_ref(), true),
         Action::Cancel { finish, all } => {
             let plan = finish.file.read()?;
             if plan.is_none() && !all {
                 wrong_arguments("name the file of a plan, or cancel all reassignments with --all");
             }
-            finish.admin.run(async |admin, report| finish.cancel(admin, plan, report).await)?;
+            finish.admin.run(async |admin, report| finish.cancel(admin, plan.as_ref(), report).await)?;
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -181,7 +181,14 @@ async fn require_active(admin: &Admin, ids: impl IntoIterator<Item = &i32>) -> O
 /// Fails unless each replica gets or has its directory without a move between directories. The rollback plans of Kafka's tool name
 /// the current directories.
 async fn require_dirs(admin: &Admin, dirs: &Dirs) -> Outcome {
+    let active = if dirs.is_empty() { Racks::new() } else { active_brokers(admin).await? };
     for (id, wanted) in dirs {
+        if !active.contains_key(id) {
+            warn(&format!(
+                "broker {id} is not active, so its log directories are not compared with the plan"
+            ));
+            continue;
+        }
         let actual = admin.describe_replica_dirs(*id, &Vec::from_iter(wanted.keys().cloned())).await?;
         for (partition, dir) in wanted {
             let possible =
@@ -208,13 +215,13 @@ impl Generate {
     fn run(&self) -> Result<(), String> {
         let scopes = self.partitions.scopes();
         self.admin.run(async |admin, report| {
-            let plan = self.plan(admin, &scopes).await?;
-            report.document(&plan::to_json(&plan, "\n"));
+            let (plan, unmoved) = self.plan(admin, &scopes).await?;
+            report.document(&plan::to_json(&plan, &unmoved, "\n"));
             Ok(())
         })
     }
 
-    async fn plan(&self, admin: &Admin, scopes: &[TopicScope]) -> Outcome<Plan> {
+    async fn plan(&self, admin: &Admin, scopes: &[TopicScope]) -> Outcome<(Plan, Unmoved)> {
         let mut racks = require_active(admin, &self.broker_list).await?;
         racks.retain(|id, _| self.broker_list.is_empty() || self.broker_list.contains(id));
         if self.disable_rack_aware {
@@ -259,7 +266,8 @@ impl Generate {
             std::io::stderr(),
             "weir: the plan changes {changed} of {partitions}, and copies {copied}"
         );
-        Ok(plan)
+        let unmoved = throttle::unmoved(admin, &plan, &current).await;
+        Ok((plan, unmoved))
     }
 }
 
@@ -283,8 +291,10 @@ impl Execute {
             current.insert(partition.clone(), found.replicas.into_iter().filter(is_old).collect());
         }
         require_dirs(admin, dirs).await?;
+        let mut unmoved = throttle::unmoved(admin, &current, plan).await;
+        unmoved.retain(|it| !ongoing.contains_key(it));
         report.line("To roll back, execute this plan:");
-        report.line(&plan::to_json(&current, ""));
+        report.line(&plan::to_json(&current, &unmoved, ""));
         let mut is_throttled = false;
         if let Some(rate) = self.throttle {
             let set = throttle::set(admin, plan, &current, &ongoing, rate).await;
@@ -317,11 +327,11 @@ impl Execute {
 }
 
 impl Finish {
-    fn verify(&self, file: Option<(Plan, Dirs)>, waits: bool) -> Result<ExitCode, String> {
-        let (plan, dirs) = file.unzip();
+    fn verify(&self, file: Option<&Document>, waits: bool) -> Result<ExitCode, String> {
+        let plan = file.map(|file| file.plan.clone());
         let mut code = ExitCode::SUCCESS;
         self.admin.run(async |admin, report| {
-            require_dirs(admin, &dirs.unwrap_or_default()).await?;
+            require_dirs(admin, file.map_or(&Dirs::new(), |file| &file.dirs)).await?;
             let mut figures = Figures::new(admin, self.admin.timeout());
             let mut progress = Progress::take(admin, &mut figures, plan).await?;
             if waits {
@@ -332,8 +342,7 @@ impl Finish {
                 code = IN_PROGRESS.into();
                 return Ok(());
             }
-            let moving = Vec::from_iter(progress.ongoing.keys().cloned());
-            self.clear_throttles(admin, &progress.plan, &moving, report).await?;
+            self.clear_throttles(admin, file, &progress.plan, &progress.ongoing, report).await?;
             match progress.count(State::Differs) as u64 {
                 0 => Ok(()),
                 count => {
@@ -345,13 +354,11 @@ impl Finish {
         Ok(code)
     }
 
-    async fn cancel(&self, admin: &Admin, file: Option<(Plan, Dirs)>, report: &mut Report) -> Outcome {
-        let (plan, dirs) = file.unzip();
-        let ongoing = admin.list_reassignments().await?;
-        let plan = plan.unwrap_or_else(|| targets(&ongoing));
-        let (planned, mut moving): (Vec<_>, Vec<_>) =
-            ongoing.into_keys().partition(|it| plan.contains_key(it));
-        let wanted = Vec::from_iter(planned.into_iter().map(|it| (it, None)));
+    async fn cancel(&self, admin: &Admin, file: Option<&Document>, report: &mut Report) -> Outcome {
+        let mut moving = admin.list_reassignments().await?;
+        let plan = file.map_or_else(|| targets(&moving), |file| file.plan.clone());
+        let wanted =
+            Vec::from_iter(moving.keys().filter(|it| plan.contains_key(it)).map(|it| (it.clone(), None)));
         let outcomes = admin.alter_reassignments(&wanted).await?;
         let cancelled = outcomes.values().filter(|outcome| outcome.is_ok()).count();
         for (partition, outcome) in outcomes {
@@ -360,26 +367,30 @@ impl Finish {
                 .as_ref()
                 .is_err_and(|error| error.code() == Some(ErrorCode::NO_REASSIGNMENT_IN_PROGRESS))
             {
+                moving.remove(&partition);
                 item["cancelled"] = false.into();
                 report.item(item);
                 continue;
             }
             let success =
                 (cancelled < wanted.len()).then(|| format!("Cancelled the reassignment of {partition}."));
-            moving.extend(outcome.is_err().then_some(partition));
+            if outcome.is_ok() {
+                moving.remove(&partition);
+            }
             report.change(item, "cancelled", outcome.map_err(Into::into), success.as_deref());
         }
         report.line(&format!("Cancelled the reassignment of {}.", counted(cancelled as u64, "partition")));
-        self.clear_throttles(admin, &plan, &moving, report).await?;
+        self.clear_throttles(admin, file, &plan, &moving, report).await?;
         // Moves between directories are not cancelled, and must not keep the other moves from being cancelled.
-        require_dirs(admin, &dirs.unwrap_or_default()).await
+        require_dirs(admin, file.map_or(&Dirs::new(), |file| &file.dirs)).await
     }
 
     async fn clear_throttles(
         &self,
         admin: &Admin,
+        file: Option<&Document>,
         plan: &Plan,
-        moving: &[TopicPartition],
+        moving: &BTreeMap<TopicPartition, Reassignment>,
         report: &mut Report,
     ) -> Outcome {
         if self.preserve_throttles {
@@ -391,6 +402,13 @@ impl Finish {
             );
             return Ok(());
         }
-        throttle::clear(admin, plan, moving, report).await
+        if let Some(file) = file {
+            return throttle::clear(admin, plan, &file.unmoved, &Plan::new(), moving, report).await;
+        }
+        let topics = partitions::topics_of(plan.keys());
+        let neighbors = (partitions::resolve(admin, &[]).await?.into_iter())
+            .filter(|(it, _)| topics.contains(&*it.topic) && !plan.contains_key(it))
+            .map(|(partition, it)| (partition, it.replicas));
+        throttle::clear(admin, plan, &Unmoved::new(), &neighbors.collect(), moving, report).await
     }
 }

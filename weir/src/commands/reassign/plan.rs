@@ -17,21 +17,35 @@ pub(super) type Plan = BTreeMap<TopicPartition, Vec<i32>>;
 /// The log directories that a plan names, by broker and partition.
 pub(super) type Dirs = BTreeMap<i32, BTreeMap<TopicPartition, String>>;
 
-pub(super) fn read(path: &Path) -> Result<(Plan, Dirs), String> {
+/// Partitions that have throttled replicas although they gain no replica. A plan marks each by repeating its replicas in the field
+/// `unmoved_replicas`, so that an edit which adds a replica voids the mark. Kafka's tool ignores the field.
+pub(super) type Unmoved = BTreeSet<TopicPartition>;
+
+/// The contents of a plan's file.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Document {
+    pub(super) plan: Plan,
+    pub(super) dirs: Dirs,
+    pub(super) unmoved: Unmoved,
+}
+
+pub(super) fn read(path: &Path) -> Result<Document, String> {
     parse(&read_text(path, MAX_PLAN_BYTES)?).map_err(|reason| format!("cannot use {path:?}: {reason}"))
 }
 
 /// The plan as JSON, with a line for each partition if `separator` is a line break.
-pub(super) fn to_json(plan: &Plan, separator: &str) -> String {
+pub(super) fn to_json(plan: &Plan, unmoved: &Unmoved, separator: &str) -> String {
     let entries = plan.iter().map(|(it, replicas)| {
         let (topic, replicas) = (json!(&*it.topic), json!(replicas));
-        format!(r#"{separator}{{"topic":{topic},"partition":{},"replicas":{replicas}}}"#, it.partition)
+        let mark =
+            if unmoved.contains(it) { format!(r#","unmoved_replicas":{replicas}"#) } else { String::new() };
+        format!(r#"{separator}{{"topic":{topic},"partition":{},"replicas":{replicas}{mark}}}"#, it.partition)
     });
     format!(r#"{{"version":1,"partitions":[{}{separator}]}}"#, entries.collect::<Vec<_>>().join(","))
 }
 
 /// Parses a plan. Input is untrusted.
-fn parse(bytes: &[u8]) -> Result<(Plan, Dirs), String> {
+fn parse(bytes: &[u8]) -> Result<Document, String> {
     let document: Value =
         serde_json::from_slice(bytes).map_err(|error| format!("it is not JSON: {error}"))?;
     if document.get("version").is_some_and(|version| *version != 1) {
@@ -39,7 +53,7 @@ fn parse(bytes: &[u8]) -> Result<(Plan, Dirs), String> {
     }
     let entries = document["partitions"].as_array().filter(|entries| !entries.is_empty());
     let entries = entries.ok_or("it lists no \"partitions\"; `weir reassign generate` writes a plan")?;
-    let (mut plan, mut dirs) = (Plan::new(), Dirs::new());
+    let (mut plan, mut dirs, mut unmoved) = (Plan::new(), Dirs::new(), Unmoved::new());
     for (position, entry) in (1..).zip(entries) {
         let (partition, replicas) = parse_entry(entry).ok_or_else(|| {
             format!(
@@ -59,11 +73,17 @@ fn parse(bytes: &[u8]) -> Result<(Plan, Dirs), String> {
                 dirs.entry(*id).or_default().insert(partition.clone(), dir.to_owned());
             }
         }
+        if entry["unmoved_replicas"]
+            .as_array()
+            .is_some_and(|ids| replicas.iter().all(|id| ids.contains(&json!(id))))
+        {
+            unmoved.insert(partition.clone());
+        }
         if plan.insert(partition.clone(), replicas).is_some() {
             return Err(format!("{partition} is listed twice"));
         }
     }
-    Ok((plan, dirs))
+    Ok(Document { plan, dirs, unmoved })
 }
 
 fn parse_entry(entry: &Value) -> Option<(TopicPartition, Vec<i32>)> {
@@ -81,16 +101,26 @@ mod tests {
 
     /// The fuzz entry: a plan that parses is written in a form that parses to the same plan.
     fn fuzz_plan(data: &[u8]) {
-        if let Ok((plan, _)) = parse(data) {
-            assert_eq!(parse(to_json(&plan, "\n").as_bytes()), Ok((plan, Dirs::new())));
+        if let Ok(read) = parse(data) {
+            let written = to_json(&read.plan, &read.unmoved, "\n");
+            assert_eq!(parse(written.as_bytes()), Ok(Document { dirs: Dirs::new(), ..read }));
         }
+    }
+
+    #[test]
+    fn a_replica_that_is_added_to_an_unmoved_partition_voids_the_mark() {
+        let marked = OF_KAFKA.replace("\"log_dirs", "\"unmoved_replicas\":[1,2],\"log_dirs");
+        assert_eq!(parse(marked.as_bytes()).unwrap().unmoved, [TopicPartition::new("a", 1)].into());
+        assert_eq!(parse(marked.replace("[2,1]", "[3,1]").as_bytes()).unwrap().unmoved, Unmoved::new());
+        weir_testkit::fuzz(&[marked.into()], 3000, fuzz_plan);
     }
 
     #[test]
     fn a_plan_of_kafkas_tool_and_its_mutations_are_read() {
         let partition = TopicPartition::new("a", 1);
         let dirs = [(2, [(partition.clone(), "/data".to_owned())].into())].into();
-        assert_eq!(parse(OF_KAFKA.as_bytes()), Ok(([(partition, vec![2, 1])].into(), dirs)));
+        let plan = [(partition, vec![2, 1])].into();
+        assert_eq!(parse(OF_KAFKA.as_bytes()), Ok(Document { plan, dirs, unmoved: Unmoved::new() }));
         weir_testkit::fuzz(&[OF_KAFKA.into()], 3000, fuzz_plan);
     }
 

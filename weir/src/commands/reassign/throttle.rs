@@ -8,7 +8,7 @@ use weir_client::{
 };
 
 use super::active_brokers;
-use super::plan::Plan;
+use super::plan::{Plan, Unmoved};
 use super::throttled::{Brokers, Throttled};
 use crate::commands::admin::{Outcome, Report, commas};
 use crate::commands::connection::warn;
@@ -50,6 +50,13 @@ pub(super) async fn set(
         }
     }
     store(admin, &before, &after).await?;
+    for (topic, _) in after.iter().filter(|(_, lists)| lists.has_wildcard()) {
+        warn(&format!(
+            "topic {topic:?} throttles `*`, so `watch` and `verify` will leave the rates of its move, which also limit its ordinary \
+             replication; {}",
+            how_to_remove_rates()
+        ));
+    }
     let active = active_brokers(admin).await?;
     for id in BTreeSet::from_iter(moves.values().flatten().flatten()) {
         if active.contains_key(id) {
@@ -62,35 +69,63 @@ pub(super) async fn set(
     Ok(!moves.is_empty())
 }
 
+/// The partitions that have entries although they gain no replica on the way from `current` to `plan`. It leaves out those whose
+/// configs cannot be described, because neither a plan nor an unthrottled move needs that permission.
+pub(super) async fn unmoved(admin: &Admin, plan: &Plan, current: &Plan) -> Unmoved {
+    let staying =
+        plan.iter().filter(|(it, ids)| ids.iter().all(|id| current[*it].contains(id))).map(|(it, _)| it);
+    let topics = describe_each(admin, topics_of(staying.clone())).await.unwrap_or_default();
+    let has_entries = |it: &&TopicPartition| matches!(topics.get(&*it.topic), Some(Ok(lists)) if !lists.brokers(it.partition).is_empty());
+    staying.filter(has_entries).cloned().collect()
+}
+
 /// Removes the throttles of the plan's moves, except for the partitions that are still `moving`. A broker has one rate for all
-/// moves, so it keeps that rate while one of those partitions is throttled on it.
+/// moves, so it keeps that rate while one of those partitions is throttled on it. The `neighbors`, with their replicas, are
+/// partitions whose moves may have ended before the plan was made from those in progress.
 pub(super) async fn clear(
     admin: &Admin,
     plan: &Plan,
-    moving: &[TopicPartition],
+    unmoved: &Unmoved,
+    neighbors: &Plan,
+    moving: &BTreeMap<TopicPartition, Reassignment>,
     report: &mut Report,
 ) -> Outcome {
-    let before = describe(admin, topics_of(plan.keys().chain(moving))).await?;
-    let (mut after, mut brokers) = (before.clone(), Brokers::new());
-    let moving = BTreeSet::from_iter(moving);
-    for partitions in Vec::from_iter(plan).chunk_by(|a, b| a.0.topic == b.0.topic) {
+    let before = describe(admin, topics_of(plan.keys().chain(moving.keys()))).await?;
+    let active = active_brokers(admin).await?;
+    let rates = count_rates(admin, active.keys().copied()).await;
+    let has_rates = |id: &i32| rates.get(id).is_none_or(|count| *count == RATES.len());
+    let rated = Brokers::from_iter(plan.values().flatten().copied().filter(has_rates));
+    let mut ended = Vec::new();
+    let planned = Vec::from_iter(plan.iter().filter(|(partition, _)| !unmoved.contains(partition)));
+    for partitions in planned.chunk_by(|a, b| a.0.topic == b.0.topic) {
         let topic = &partitions[0].0.topic;
-        let Some(lists) = after.get_mut(&**topic) else { continue };
+        let Some(lists) = before.get(&**topic) else { continue };
         let targets =
             Vec::from_iter(partitions.iter().map(|(partition, ids)| (partition.partition, &ids[..])));
-        for index in lists.of_plan(&targets) {
-            if !moving.contains(&TopicPartition::new(topic.clone(), index)) {
-                brokers.extend(lists.brokers(index));
-                lists.set(index, Default::default());
-            }
-        }
+        ended.extend(
+            lists
+                .of_plan(&targets, &rated)
+                .into_iter()
+                .map(|index| TopicPartition::new(topic.clone(), index)),
+        );
     }
-    let busy: Brokers = (moving.iter())
-        .filter_map(|partition| Some(after.get(&*partition.topic)?.brokers(partition.partition)))
-        .flatten()
-        .collect();
+    // Rates prove nothing about a neighbor, because the plan's own moves have set them.
+    let has_moved = |(it, ids): &(&TopicPartition, &Vec<i32>)| {
+        before.get(&*it.topic).is_some_and(|lists| lists.is_move_to(it.partition, ids, &Brokers::new()))
+    };
+    ended.extend(neighbors.iter().filter(has_moved).map(|(partition, _)| partition.clone()));
+    let (mut after, mut brokers, mut busy) = (before.clone(), Brokers::new(), Brokers::new());
+    for partition in ended.iter().filter(|it| !moving.contains_key(it)) {
+        let Some(lists) = after.get_mut(&*partition.topic) else { continue };
+        brokers.extend(lists.brokers(partition.partition));
+        lists.set(partition.partition, Default::default());
+    }
+    for (partition, it) in moving {
+        let Some(lists) = after.get(&*partition.topic) else { continue };
+        busy.extend(lists.brokers(partition.partition));
+        busy.extend(it.replicas.iter().filter(|_| lists.has_wildcard()));
+    }
     // The rates go first. If that fails, the lists still name the brokers for the next run.
-    let active = active_brokers(admin).await?;
     for id in &brokers - &busy {
         if active.contains_key(&id) {
             admin.alter_config(&ConfigResource::Broker(id), RATES.map(ConfigChange::delete)).await?;
@@ -110,27 +145,43 @@ pub(super) async fn clear(
             commas(&brokers & &busy)
         ));
     }
-    warn_of_other_rates(admin, active.into_keys().filter(|id| !brokers.contains(id) && !busy.contains(id)))
-        .await;
-    Ok(())
-}
-
-/// A rate that no move's entries account for is permanent, or is left from the move of a topic that has `*` or is deleted.
-async fn warn_of_other_rates(admin: &Admin, ids: impl Iterator<Item = i32>) {
-    let mut throttled = Vec::new();
-    for id in ids {
-        let configs = admin.describe_config(&ConfigResource::Broker(id)).await.unwrap_or_default();
-        let is_set =
-            |name: &&str| configs.get(*name).is_some_and(|entry| entry.source == ConfigSource::DynamicBroker);
-        throttled.extend(RATES.iter().any(is_set).then_some(id));
-    }
-    if !throttled.is_empty() {
-        let ids = commas(throttled);
+    warn_of_other_entries(&after, plan.keys().chain(neighbors.keys()).filter(|it| !moving.contains_key(it)));
+    // A rate that no move's entries account for is permanent, or is left from the move of a topic that has `*` or is deleted.
+    let others =
+        rates.iter().filter(|(id, count)| **count > 0 && !brokers.contains(id) && !busy.contains(id));
+    let ids = commas(others.map(|(id, _)| id));
+    if !ids.is_empty() {
         warn(&format!(
             "brokers {ids} keep rates that may not belong to this plan; {}",
             how_to_remove_rates()
         ));
     }
+    Ok(())
+}
+
+fn warn_of_other_entries<'a>(topics: &Topics<'_>, partitions: impl Iterator<Item = &'a TopicPartition>) {
+    let has_entries = |it: &&TopicPartition| {
+        topics.get(&*it.topic).is_some_and(|lists| !lists.brokers(it.partition).is_empty())
+    };
+    let kept = commas(partitions.filter(has_entries));
+    if !kept.is_empty() {
+        warn(&format!(
+            "the throttled replicas of {kept} are kept, because they may not belong to this plan; see `weir config describe TOPIC`"
+        ));
+    }
+}
+
+/// How many of the two rates each broker has. A broker whose configs cannot be described has none.
+async fn count_rates(admin: &Admin, ids: impl Iterator<Item = i32>) -> BTreeMap<i32, usize> {
+    let mut counts = BTreeMap::new();
+    for id in ids {
+        let configs = admin.describe_config(&ConfigResource::Broker(id)).await.unwrap_or_default();
+        let is_set = |name: &&&str| {
+            configs.get(**name).is_some_and(|entry| entry.source == ConfigSource::DynamicBroker)
+        };
+        counts.insert(id, RATES.iter().filter(is_set).count());
+    }
+    counts
 }
 
 fn how_to_remove_rates() -> String {
@@ -139,18 +190,25 @@ fn how_to_remove_rates() -> String {
 
 /// The lists of those `topics` that exist.
 async fn describe<'a>(admin: &Admin, topics: BTreeSet<&'a str>) -> Outcome<Topics<'a>> {
-    let mut found = Topics::new();
+    describe_each(admin, topics).await?.into_iter().map(|(topic, lists)| Ok((topic, lists?))).collect()
+}
+
+async fn describe_each<'a>(
+    admin: &Admin,
+    topics: BTreeSet<&'a str>,
+) -> Outcome<BTreeMap<&'a str, Outcome<Throttled>>> {
+    let mut found = BTreeMap::new();
     // Describe in chunks, because all configs of a topic take far more memory than these two.
     for topics in Vec::from_iter(topics).chunks(100) {
         let resources = Vec::from_iter(topics.iter().copied().map(ConfigResource::topic));
         for (topic, configs) in topics.iter().zip(admin.describe_configs(&resources).await?.into_values()) {
             match configs {
                 Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {}
-                configs => {
-                    found.insert(
-                        topic,
-                        Throttled::of(&configs?).map_err(|reason| format!("topic {topic:?}: {reason}"))?,
-                    );
+                Err(error) => drop(found.insert(*topic, Err(error.into()))),
+                Ok(configs) => {
+                    let lists =
+                        Throttled::of(&configs).map_err(|reason| format!("topic {topic:?}: {reason}").into());
+                    found.insert(*topic, lists);
                 }
             }
         }

@@ -1,6 +1,6 @@
 //! A topic's lists of throttled replicas, and which of their entries belong to a plan.
 //!
-//! Nothing records who has written an entry, and a plan does not say which of its partitions move. The entries of a move are
+//! Nothing records who has written an entry, and most plans do not say which of their partitions move. The entries of a move are
 //! therefore recognized by their form.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -99,10 +99,15 @@ impl Throttled {
         self.0.iter().flat_map(|list| list.get(partition)).collect()
     }
 
+    /// Whether a list is `*`.
+    pub(super) fn has_wildcard(&self) -> bool {
+        self.0.contains(&List::All)
+    }
+
     /// Replaces a partition's entries, unless a list is `*`. That list already throttles every move, and entries in only the other
     /// list could not be recognized later.
     pub(super) fn set(&mut self, partition: i32, sides: [Brokers; 2]) {
-        if !self.0.contains(&List::All) {
+        if !self.has_wildcard() {
             self.0.iter_mut().zip(sides).for_each(|(list, brokers)| list.set(partition, brokers));
         }
     }
@@ -113,16 +118,30 @@ impl Throttled {
         !sources.is_empty() && !destinations.is_empty() && sources.is_disjoint(&destinations)
     }
 
+    /// Whether a partition's entries are those of a move to `target`, whose destinations are exactly the replicas that it gains.
+    /// If no source has left the partition, a permanent throttle of its leader and followers has that form too. The entries then
+    /// count only if all their brokers are `rated`, as a move leaves them.
+    pub(super) fn is_move_to(&self, partition: i32, target: &[i32], rated: &Brokers) -> bool {
+        let [sources, destinations] = self.0.each_ref().map(|list| list.get(partition));
+        let target = Brokers::from_iter(target.iter().copied());
+        self.is_move(partition)
+            && destinations == &target - &sources
+            && (!sources.is_subset(&target) || target.is_subset(rated))
+    }
+
     /// The partitions whose entries were written for a plan, which has these `targets` in the topic. Kafka's tool also lists
-    /// the replicas of each partition that gains none as sources, and always sets both lists.
-    pub(super) fn of_plan(&self, targets: &[(i32, &[i32])]) -> Vec<i32> {
+    /// the replicas of each partition that gains none as sources, and always replaces both lists.
+    pub(super) fn of_plan(&self, targets: &[(i32, &[i32])], rated: &Brokers) -> Vec<i32> {
         let [sources, destinations] = &self.0;
-        let is_of_kafkas_tool = |(partition, target): &(i32, &[i32])| {
+        let is_move = |(partition, target): &(i32, &[i32])| self.is_move_to(*partition, target, rated);
+        let is_of_kafkas_tool = |it @ (partition, target): &(i32, &[i32])| {
             let is_listed = sources.get(*partition).is_superset(&target.iter().copied().collect());
-            self.is_move(*partition) || (is_listed && destinations.get(*partition).is_empty())
+            is_move(it) || (is_listed && destinations.get(*partition).is_empty())
         };
-        let takes_all = matches!(destinations, List::Replicas(_)) && targets.iter().all(is_of_kafkas_tool);
-        targets.iter().map(|(partition, _)| *partition).filter(|it| takes_all || self.is_move(*it)).collect()
+        let planned = BTreeSet::from_iter(targets.iter().map(|(partition, _)| partition));
+        let takes_all = matches!(destinations, List::Replicas(it) if it.keys().all(|index| planned.contains(index)))
+            && targets.iter().all(is_of_kafkas_tool);
+        targets.iter().filter(|it| takes_all || is_move(it)).map(|(partition, _)| *partition).collect()
     }
 }
 
@@ -158,13 +177,18 @@ mod tests {
             (Some("0:1,0:2,1:1,1:2"), Some("0:3,1:1,1:2"), &[0]),
             (Some("0:1,0:2,1:1,7:1"), Some("0:3,7:2"), &[0]),
             (Some("0:1,0:3,1:1,1:2"), None, &[]),
+            (Some("0:1,0:3,1:1,1:2"), Some("5:2"), &[]),
+            (Some("0:3"), Some("0:1,0:2"), &[]),
+            (Some("0:2"), Some("0:3"), &[]),
+            (Some("0:1"), Some("0:3"), &[0]),
+            (Some("1:1"), Some("1:2"), &[]),
             (None, Some("0:3"), &[]),
             (Some("*"), Some("0:3"), &[]),
             (Some("*"), Some("*"), &[]),
             (Some("*"), None, &[]),
         ] {
             assert_eq!(
-                lists([sources, destinations]).of_plan(&targets),
+                lists([sources, destinations]).of_plan(&targets, &[1, 3].into()),
                 expected,
                 "{sources:?} {destinations:?}"
             );
