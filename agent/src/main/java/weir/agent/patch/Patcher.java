@@ -96,6 +96,14 @@ public final class Patcher implements ClassFileTransformer {
         return all;
     }
 
+    /** Loads the JDK's classes first, so that all of them are patched when this returns. Throws if they fail the check. */
+    public void installInJdk() throws UnmodifiableClassException, ClassNotFoundException {
+        for (Place place : table) {
+            Class.forName(place.classes.get(0).replace('/', '.'), false, null);
+        }
+        installIn(null);
+    }
+
     /** Patches only the classes of one loader, which has a broker or the JDK. Throws if they fail the check. */
     public Site installIn(ClassLoader only) throws UnmodifiableClassException {
         Site site = site(only, "", table.get(0).classes.get(0));

@@ -64,7 +64,7 @@ public final class WindowPart extends Part {
             size = Injection.inject(bytes -> Boundary.call(Hook.DIRECT_SHORTAGE, null, bytes, null, null), BOUNDARY::fail);
         }
         // The patches do nothing until all of them are in place and the size is set.
-        patcher.installIn(null);
+        patcher.installInJdk();
         BOUNDARY.open((hook, value, wantedBytes, self, argument) -> {
             reclaimer.freeFor(wantedBytes, memory);
             return value;
