@@ -101,20 +101,25 @@ public final class Patcher implements ClassFileTransformer {
         for (Place place : table) {
             Class.forName(place.classes.get(0).replace('/', '.'), false, null);
         }
-        installIn(null);
+        installOnlyIn(null, "");
     }
 
-    /** Patches only the classes of one loader, which has a broker or the JDK. Throws if they fail the check. */
-    public Site installIn(ClassLoader only) throws UnmodifiableClassException {
-        Site site = site(only, "", table.get(0).classes.get(0));
-        if (only != null && !site.seesProbe) {
+    /** Patches only the classes of a broker's loader. Throws if they fail the check. */
+    public Site installIn(ClassLoader kafka) throws UnmodifiableClassException {
+        if (!siteOf(kafka).seesProbe) {
             throw new UnsupportedOperationException("Kafka's class loader does not see the agent");
-        } else if (site.failure() != null) {
-            throw new UnsupportedOperationException((only == null ? "" : "unrecognized Kafka release: ") + site.failure());
+        }
+        installOnlyIn(kafka, "unrecognized Kafka release: ");
+        return siteOf(kafka);
+    }
+
+    private void installOnlyIn(ClassLoader only, String failurePrefix) throws UnmodifiableClassException {
+        String failure = siteOf(only).failure();
+        if (failure != null) {
+            throw new UnsupportedOperationException(failurePrefix + failure);
         }
         loaders = loader -> loader == only;
         install();
-        return site;
     }
 
     @Override
@@ -157,6 +162,11 @@ public final class Patcher implements ClassFileTransformer {
             }
         }
         return classes;
+    }
+
+    /** The classes of a broker and of the JDK are never relocated. */
+    private Site siteOf(ClassLoader loader) {
+        return site(loader, "", table.get(0).classes.get(0));
     }
 
     /** Null unless a row patches a class of this name. */

@@ -23,7 +23,7 @@ public final class ForcedCollections {
             thread.setDaemon(true);
             return thread;
         });
-    /** The number of full collections that have begun. */
+    /** The number of full collections that have ended. */
     private volatile long fullCount;
     private volatile long count;
     private volatile long totalMs;

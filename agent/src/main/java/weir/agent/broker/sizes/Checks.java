@@ -20,8 +20,8 @@ import weir.agent.hook.Hook;
  */
 final class Checks implements Handler {
     /** The values of Kafka's MessageUtil. */
-    static final int MAX_ARRAY_LENGTH = 1_000_000;
-    static final int MAX_TAGGED_FIELD_COUNT = 10_000;
+    private static final int MAX_ARRAY_LENGTH = 1_000_000;
+    private static final int MAX_TAGGED_FIELD_COUNT = 10_000;
     /** These are lower bounds of objects: a reference, an element with its reference, and what records, headers and errors add. */
     private static final int SLOT_BYTES = 4;
     private static final int ELEMENT_BYTES = 24;
