@@ -96,36 +96,43 @@ impl Record {
     }
 
     /// The topic and partition.
+    #[inline]
     pub fn topic_partition(&self) -> &TopicPartition {
         &self.buffer.partition
     }
 
     /// The topic's name.
+    #[inline]
     pub fn topic(&self) -> &str {
         &self.buffer.partition.topic
     }
 
     /// The partition's index.
+    #[inline]
     pub fn partition(&self) -> i32 {
         self.buffer.partition.partition
     }
 
     /// The record's offset. To mark it as processed, commit this plus one.
+    #[inline]
     pub fn offset(&self) -> i64 {
         self.offset
     }
 
     /// Milliseconds since the epoch, or -1 if the record has no timestamp.
+    #[inline]
     pub fn timestamp_ms(&self) -> i64 {
         self.timestamp_ms
     }
 
     /// Whether the producer or the broker set the timestamp.
+    #[inline]
     pub fn timestamp_type(&self) -> TimestampType {
         self.timestamp_type
     }
 
     /// The epoch of the leader that appended the record, if known.
+    #[inline]
     pub fn leader_epoch(&self) -> Option<i32> {
         (self.leader_epoch >= 0).then_some(self.leader_epoch)
     }
@@ -143,11 +150,13 @@ impl Record {
     }
 
     /// The headers in order. A key may occur more than once.
+    #[inline]
     pub fn headers(&self) -> Headers<'_> {
         Headers::new(self.header_count, self.headers.of(&self.buffer).unwrap_or_default())
     }
 
     /// The size of the record in its batch, uncompressed.
+    #[inline]
     pub fn size_bytes(&self) -> usize {
         self.size_bytes as usize
     }

@@ -55,6 +55,7 @@ pub struct Header<'a> {
 impl<'a> Headers<'a> {
     /// The `count` headers that `bytes` encodes, as a [`RecordSpan`](super::RecordSpan) locates them.
     #[must_use]
+    #[inline]
     pub fn new(count: u32, bytes: &'a [u8]) -> Self {
         Self { left: count, bytes }
     }
@@ -82,6 +83,7 @@ impl<'a> Iterator for Headers<'a> {
         Some(Header { key, value })
     }
 
+    #[inline]
     fn size_hint(&self) -> (usize, Option<usize>) {
         (self.left as usize, Some(self.left as usize))
     }
