@@ -18,6 +18,8 @@ from weirtest.measure import MIB
 FIXED_BYTES = 8 * MIB
 CONSUMER_BYTES = {"Java": 512 << 10, "Python": 256 << 10}
 COUNTS = (1, 16, 200)
+# Without a limit, so many consumers may need no more than stock ones. One is mostly its runtime, and 200 stock ones exceed the cap.
+COMPARED_COUNT = 16
 PARTITIONS, VALUE_BYTES = 2, 10_000
 # A stock consumer that needs more is stopped.
 CAP_BYTES = 2048 * MIB
@@ -107,9 +109,10 @@ def memory(site: Site) -> list[Verdict]:
         for kind, (_, peak) in results.items():
             figures.record(f"{name}, {kind}, MiB", min(peak, CAP_BYTES) / MIB)
         (idle, peak), gate = results["limited"], LIMIT_BYTES + FIXED_BYTES + count * CONSUMER_BYTES[language]
-        verdicts.append(Verdict.of(peak - idle <= gate))
+        is_above_stock = count == COMPARED_COUNT and not is_short and results["default"][1] > results["stock"][1]
+        verdicts.append(Verdict.of(peak - idle <= gate and not is_above_stock))
         rows.append([name, *(cell(it) for _, it in results.values()), cell(peak - idle), cell(gate), str(verdicts[-1])])
         print(" ", *rows[-1], flush=True)
-    print(f"\nPeak RssAnon in MiB. The limit is {measure.mib(LIMIT_BYTES)} MiB.")
+    print(f"\nPeak RssAnon in MiB. The limit is {measure.mib(LIMIT_BYTES)} MiB. With {COMPARED_COUNT} consumers, `stock` is the gate of `default`.")
     measure.print_table(rows)
     return verdicts

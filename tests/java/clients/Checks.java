@@ -18,6 +18,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Random;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
@@ -117,6 +118,42 @@ public final class Checks {
             fails(InvalidGroupIdException.class, consumer::commitSync);
         }
         return "records, positions and lookups are exact";
+    }
+
+    /** Small and large records, some with many headers. Each key and header is its record's value. */
+    static String longPolls() throws Exception {
+        TopicPartition partition = new TopicPartition(topic + ".long", 0);
+        Random random = new Random(1);
+        List<String> values = new ArrayList<>();
+        try (KafkaProducer<String, String> producer = new KafkaProducer<>(PROPERTIES, new StringSerializer(), new StringSerializer())) {
+            for (int i = 0; i < 1000; i++) {
+                String value = (i + " ").repeat(random.nextInt(i % 100 == 99 ? 20_000 : i % 10 == 9 ? 1000 : 20));
+                ProducerRecord<String, String> record = new ProducerRecord<>(partition.topic(), 0, value, value);
+                for (int headers = i == 500 ? 3000 : i % 3; headers > 0; headers--) {
+                    record.headers().add("h", value.getBytes(UTF_8));
+                }
+                values.add(value);
+                producer.send(record);
+            }
+        }
+        Map<String, Object> properties = new HashMap<>(PROPERTIES);
+        properties.put("auto.offset.reset", "earliest");
+        try (Consumer<ByteBuffer, String> consumer = new KafkaConsumer<>(properties, new ByteBufferDeserializer(), new StringDeserializer())) {
+            consumer.assign(List.of(partition));
+            List<ConsumerRecord<ByteBuffer, String>> records = new ArrayList<>();
+            until(() -> {
+                consumer.poll(SHORT).forEach(records::add);
+                return records.size() == values.size();
+            });
+            for (int i = 0; i < values.size(); i++) {
+                ConsumerRecord<ByteBuffer, String> record = records.get(i);
+                String value = values.get(i);
+                equal(List.of(record.offset(), UTF_8.decode(record.key()).toString(), record.value()), List.of((long) i, value, value));
+                equal(record.headers().toArray().length, i == 500 ? 3000 : i % 3);
+                record.headers().forEach(header -> equal(new String(header.value(), UTF_8), value));
+            }
+        }
+        return "the records of long polls are exact, also those whose buffers the application has kept";
     }
 
     static String clusterListener() {
@@ -347,6 +384,22 @@ public final class Checks {
         }
         equal(fails(KafkaException.class, () -> open("max.poll.bytes", 0)).getCause().getMessage().contains("max.poll.bytes"), true);
         return "buffer.memory sizes the pool, max.poll.bytes ends a poll after at least one record, and a larger record comes alone";
+    }
+
+    /** The last record is too large to be copied to the heap together with the others. */
+    static String closingDeserializer() {
+        List<Consumer<String, String>> own = new ArrayList<>();
+        Deserializer<String> closing = (name, bytes) -> {
+            if (new String(bytes, UTF_8).equals(value(8))) {
+                own.get(0).close();
+            }
+            return "";
+        };
+        own.add(new KafkaConsumer<>(PROPERTIES, new StringDeserializer(), closing));
+        own.get(0).assign(List.of(first));
+        own.get(0).seek(first, 0);
+        fails(IllegalStateException.class, () -> read(own.get(0), 10));
+        return "a deserializer that closes its consumer gets an exception instead of freed records";
     }
 
     static String errors() {

@@ -8,8 +8,8 @@ use jni::sys::{jboolean, jint, jlong};
 use parking_lot::Mutex;
 use weir_bridge::{Allocator, Consumer, Options, Prefetch, Process, Result, parse_size};
 
-/// The number of copies of a poll's records on the Java heap: the array that Java reads them from, and the deserialized
-/// records.
+/// The most copies of a poll's records on the Java heap: the array that Java reads them from, and the deserialized records. That
+/// array has the whole poll if the poll is small, or is one large record.
 pub(crate) const COPIES: usize = 2;
 
 #[global_allocator]

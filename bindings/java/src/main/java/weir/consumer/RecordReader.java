@@ -43,9 +43,9 @@ final class RecordReader<K, V> {
     private enum Access {
         /** As a copy, because it reads only arrays. */
         COPY,
-        /** As a view of the poll's array, which it does not keep. */
+        /** As a view of the part's array, which it does not keep. */
         VIEW,
-        /** As a buffer with a copy, because a view that it kept would hold the whole poll in the heap. */
+        /** As a buffer with a copy, because the next part would overwrite a view that it kept. */
         BUFFER;
 
         static Access of(Deserializer<?> deserializer) {
@@ -72,11 +72,48 @@ final class RecordReader<K, V> {
         final int count;
         /** The size of the records in their batches, uncompressed. */
         final long sizeBytes;
+        final Optional<Integer> epoch;
+        final TimestampType type;
 
         Run(Input in) {
             state = new PartitionState(in);
             count = in.int32();
             sizeBytes = in.int64();
+            epoch = in.epoch();
+            type = in.flag() ? TimestampType.LOG_APPEND_TIME : TimestampType.CREATE_TIME;
+        }
+    }
+
+    /** Walks through the parts and pieces of a poll, which native/src/records.rs describes. */
+    private final class Parts {
+        private Input in;
+        /** The index of the next record in the poll, and that of the first records after the current piece and part. */
+        private int index;
+        private int pieceEnd;
+        private int partEnd;
+        int pieceAt;
+
+        Parts(Input first) {
+            in = first;
+            partEnd = in.int32();
+        }
+
+        /** Returns the input at the fields of the next record. */
+        Input next() {
+            if (index == pieceEnd) {
+                beginPiece();
+            }
+            index++;
+            return in;
+        }
+
+        private void beginPiece() {
+            if (index == partEnd) {
+                in = session.part(index);
+                partEnd += in.int32();
+            }
+            pieceEnd += in.int32();
+            pieceAt = in.skip(in.int32());
         }
     }
 
@@ -99,12 +136,13 @@ final class RecordReader<K, V> {
                 }
                 runs = List.of();
             }
+            Parts parts = new Parts(in);
             int finished = 0;
             long bytes = 0;
             try {
                 for (Run run : runs) {
                     List<ConsumerRecord<K, V>> list = records.computeIfAbsent(run.state.partition, unused -> new ArrayList<>(run.count));
-                    readRun(in, run, list);
+                    readRun(parts, run, list);
                     metrics.recordRecords(run.state, run.count, run.sizeBytes);
                     nextOffsets.put(run.state.partition, after(list, run.state.position));
                     bytes += run.sizeBytes + (long) run.count * MemoryProbe.RECORD_OVERHEAD_BYTES;
@@ -150,17 +188,13 @@ final class RecordReader<K, V> {
         return new OffsetAndMetadata(Math.max(position, last.offset() + 1), last.leaderEpoch(), "");
     }
 
-    private void readRun(Input in, Run run, List<ConsumerRecord<K, V>> records) {
+    private void readRun(Parts parts, Run run, List<ConsumerRecord<K, V>> records) {
         TopicPartition partition = run.state.partition;
         String topic = partition.topic();
-        Optional<Integer> epoch = in.epoch();
-        TimestampType type = in.flag() ? TimestampType.LOG_APPEND_TIME : TimestampType.CREATE_TIME;
-        int pieceAt = 0;
-        for (int left = run.count, leftInPiece = 0; left > 0; left--, leftInPiece--) {
-            if (leftInPiece == 0) {
-                leftInPiece = in.int32();
-                pieceAt = in.skip(in.int32());
-            }
+        TimestampType type = run.type;
+        for (int left = run.count; left > 0; left--) {
+            Input in = parts.next();
+            int pieceAt = parts.pieceAt;
             long offset = in.int64();
             long timestamp = in.int64();
             int keyAt = pieceAt + in.int32();
@@ -177,7 +211,7 @@ final class RecordReader<K, V> {
                 isKey = false;
                 V value = deserialize(values, valueAccess, topic, headers, in, valueAt, valueSize);
                 records.add(new ConsumerRecord<>(
-                    topic, partition.partition(), offset, timestamp, type, keySize, valueSize, key, value, headers, epoch));
+                    topic, partition.partition(), offset, timestamp, type, keySize, valueSize, key, value, headers, run.epoch));
             } catch (RuntimeException e) {
                 int count = run.count - left;
                 metrics.recordConsumed(run.state, count, run.sizeBytes * count / run.count, System.currentTimeMillis());

@@ -21,6 +21,7 @@ final class Session {
     private final long handle;
     /** Polls reuse it, but a consumer that is slow or forgotten does not keep it from the collector. */
     private WeakReference<byte[]> pollBuffer = new WeakReference<>(null);
+    private int maxPollBytes;
 
     Session(Output open, Log log, String groupId) {
         this.log = log;
@@ -59,15 +60,34 @@ final class Session {
 
     /** Records or advanced positions, which {@link #settle} must follow, or null after an event or a part of the timeout. */
     Input poll(int maxRecords, int maxBytes, long timeoutNs, Consumer<Input> events) {
+        maxPollBytes = maxBytes;
+        byte[] buffer = buffer();
+        return step(keep(buffer, block(sliceNs -> Native.poll(handle, buffer, maxRecords, maxBytes, sliceNs), timeoutNs)), events);
+    }
+
+    /** The part of the last poll that begins with its record {@code first}. It overwrites the previous part. */
+    Input part(int first) {
+        byte[] buffer = buffer();
+        byte[] part = Native.part(handle, buffer, first);
+        if (part == null) {
+            throw new IllegalStateException("A deserializer has closed or polled its own consumer.");
+        }
+        return new Input(keep(buffer, part));
+    }
+
+    private byte[] buffer() {
         byte[] kept = pollBuffer.get();
-        byte[] buffer = kept == null ? NO_BUFFER : kept;
-        byte[] response = block(sliceNs -> Native.poll(handle, buffer, maxRecords, maxBytes, sliceNs), timeoutNs);
+        return kept == null ? NO_BUFFER : kept;
+    }
+
+    /** Returns {@code response}, and keeps it as the next buffer if it is larger. */
+    private byte[] keep(byte[] buffer, byte[] response) {
         if (response != buffer) {
             // One huge record does not enlarge the buffer for good, and the share shrinks as consumers are added.
             byte[] larger = response.length > buffer.length ? response : buffer;
-            pollBuffer = new WeakReference<>(larger.length / 2 <= Math.min(maxBytes, Memory.PROCESS.pollShareBytes()) ? larger : null);
+            pollBuffer = new WeakReference<>(larger.length / 2 <= Math.min(maxPollBytes, Memory.PROCESS.pollShareBytes()) ? larger : null);
         }
-        return step(response, events);
+        return response;
     }
 
     /** The application gets the first {@code delivered} records of the last poll. The next poll returns the others again. */
