@@ -2,9 +2,14 @@
 ARG KAFKA_IMAGE=apache/kafka:4.4.0
 
 FROM rust:1.95-bookworm AS build
+# The profile-guided build trains weir with Kafka's Java clients. PGO=false makes the optimized build, in less than half of the time.
+ARG PGO=true
+RUN [ "$PGO" = false ] || { apt-get update && apt-get install --yes --no-install-recommends default-jdk-headless maven \
+    && rustup component add llvm-tools; }
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked --package weir && strip target/release/weir
+RUN if [ "$PGO" = false ]; then cargo build --release --locked --package weir && strip target/release/weir; \
+    else bash packaging/build.sh --native --pgo --only tarball && mkdir -p target/release && strip -o target/release/weir target/pgo/*/release/weir; fi
 
 FROM maven:3.9-eclipse-temurin-17 AS agent
 COPY agent /agent
