@@ -48,7 +48,7 @@ class Campaign:
 
     def result(self, day: plan.Day, kind: str, name: str) -> Result:
         """Runs the day unless its result is stored. The output of every attempt is kept beside the result."""
-        path = self.options.out / f"{day.seed}-{digest(repr(day).encode())}" / f"{name}{'-latency' * self.options.latency}.json"
+        path = self.options.out / f"{day.seed}-{digest(' '.join([repr(day), *self.options.override]).encode())}" / f"{name}{'-latency' * self.options.latency}.json"
         if not path.exists():
             with self.compiling:
                 if not any(self.classes.iterdir()):
@@ -56,7 +56,7 @@ class Campaign:
             path.parent.mkdir(parents=True, exist_ok=True)
             # Unlike SIGKILL, SIGTERM lets a run unmount its disk.
             command = ["setpriv", "--pdeathsig", "TERM", sys.executable, __file__, str(day.seed), "--run", kind, str(self.classes), str(path)]
-            command += ["--latency"] if self.options.latency else []
+            command += ["--latency"] * self.options.latency + [f"--override={it}" for it in self.options.override]
             with path.with_suffix(".log").open("a") as log:
                 if subprocess.call(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True):
                     raise ChildProcessError(f"see {log.name}")
@@ -120,11 +120,14 @@ def main() -> int:
     parser.add_argument("--list", action="store_true", help="print the days and run nothing")
     parser.add_argument("--only", choices=("weir", "kafka"), help="weir: check the limits and the counts that must be 0; kafka: store its first runs")
     parser.add_argument("--latency", action="store_true", help="also compare latencies, after a warm-up; needs an idle machine")
+    parser.add_argument("--override", action="append", default=[], metavar="K=V", help="a property of all brokers, for a control")
     parser.add_argument("--jobs", type=int, default=1, help="days that run side by side")
     parser.add_argument("--out", type=Path, default=brokers.ROOT / "target" / "days", help="the directory of the results")
     parser.add_argument("--check", action="store_true", help="exit with 1 if a day misses a gate")
     parser.add_argument("--run", nargs=3, help=argparse.SUPPRESS)
     options = parser.parse_args()
+    if not all("=" in it for it in options.override):
+        parser.error("--override takes K=V")
     days = [plan.generate(seed) for seed in dict.fromkeys(seed for it in options.seeds for seed in it)]
     if options.list:
         pprint.pp(days, width=150)
@@ -132,7 +135,8 @@ def main() -> int:
     if options.run:
         signal.signal(signal.SIGTERM, lambda *_: (signal.signal(signal.SIGTERM, signal.SIG_IGN), sys.exit(143)))
         kind, classes, path = options.run
-        Path(path).write_text(json.dumps(dataclasses.asdict(run.run(days[0], kind, options.latency, Path(classes))), indent=1))
+        result = run.run(days[0], kind, options.latency, Path(classes), dict(it.split("=", 1) for it in options.override))
+        Path(path).write_text(json.dumps(dataclasses.asdict(result), indent=1))
         return 0
     # The runs end with this process, so an interrupt need not wait for them.
     signal.signal(signal.SIGINT, signal.SIG_DFL)

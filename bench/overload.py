@@ -5,6 +5,7 @@ The sustainable rate is what 16 producers without a rate limit get acknowledged.
 Three backlog readers, three remote readers and a small producer on another topic run beside them. The phases are:
 
   steps      1, 2 and 4 times the rate, in turns. Throughput stays within 10 % of its peak, and the small producer's p99 is at most Kafka's.
+             weir is also offered the rate that Kafka sustains.
   sustained  4 times the rate, for longer than a leader needs to remove a follower from the ISR.
 
 No record may fail. Needs tests/setup.sh and tests/tier/setup.sh."""
@@ -39,6 +40,8 @@ from weirtest.cluster import JVM, KAFKA_3, KAFKA_4, MIB, WEIR, Cluster
 KAFKA = "Kafka"
 PHASES = ("steps", "sustained")
 MULTIPLES = (1, 2, 4)
+# The readers share the cores and the disk with the producers, so only this step compares them under an equal load.
+CONTROL = f"{WEIR}, at Kafka's 1 ×"
 THROUGHPUT_GATE, P99_GATE = Gate(0.9), Gate(1)
 LOAD, SMALL, BACKLOG, REMOTE = "load", "small", "backlog", "remote"
 SMALL_BYTES, SMALL_RATE = 100, 200
@@ -189,6 +192,8 @@ def compare_steps(results: Results) -> Iterator[Comparison]:
             yield Comparison(f"throughput of {name} / its peak at {peak.split(', ')[1]}", ratios, THROUGHPUT_GATE)
         if (peer := name.replace(WEIR, KAFKA)) in results.turns:
             yield results.compare(f"small producer's p99 of {peer} / weir's", "p99_ms", peer, name, P99_GATE, sole_peer=peer)
+    if CONTROL in results.turns:
+        yield results.compare("backlog readers at equal write rates, weir / Kafka", BACKLOG, CONTROL, f"{KAFKA}, 1 ×", sole_peer=CONTROL)
 
 
 def print_loads(results: Results) -> None:
@@ -219,6 +224,8 @@ def run(contenders: list[Contender], options: argparse.Namespace) -> list[Verdic
             it.find_rate()
     if "steps" in phases:
         turns = {f"{it.name}, {multiple} ×": functools.partial(it.step, multiple, options.seconds) for it in contenders for multiple in MULTIPLES}
+        if not options.without_kafka:
+            turns[CONTROL] = functools.partial(contenders[0].offer, contenders[1].rate_mib, options.seconds)
         limits = paired.limits_of(options)
         results = paired.take(turns, limits._replace(max_seconds=limits.max_seconds * len(contenders)), compare_steps)
     if loads := results.turns | sustained:

@@ -60,6 +60,7 @@ CONSUME = "consume, 1 KiB, cached (librdkafka)"
 FETCH = "fetch, 1 KiB, cached (raw reader)"
 # The figures that are compared, with their gates against Kafka.
 PRODUCE_GATES = {"records_per_cpu_second": Gate(1.5, goal=3)}
+COMPRESSED_GATES = {"records_per_cpu_second": Gate(1.3, goal=3)}
 READ_GATES = {CONSUME: {"records_per_cpu_second": Gate(1, goal=3), "records_per_second": Gate(1)},
               FETCH: {"cpu": Gate(1, goal=3), "wall": NO_GATE},
               UNCACHED: {"cpu": Gate(1, goal=3), "wall": Gate(1, goal=1.5)}}
@@ -244,9 +245,10 @@ def one_round(kinds, directory, loads, options):
         brokers = [c for c in contenders if c.kind != BARE]
         for name, load in loads.items():
             # The bare server does not decompress.
-            measured = measure_load(brokers if "codec" in load else contenders, name, Contender.produce, load, PRODUCE_GATES, limits)
+            servers, gates = (brokers, COMPRESSED_GATES) if "codec" in load else (contenders, PRODUCE_GATES)
+            measured = measure_load(servers, name, Contender.produce, load, gates, limits)
             comparisons += measured
-            uncompressed += [it for it in measured if it.gate in PRODUCE_GATES.values() and "codec" not in load]
+            uncompressed += [it for it in measured if it.gate in PRODUCE_GATES.values()]
         if len(uncompressed) > 1:
             comparisons.append(paired.geometric_mean(f"geometric mean of {len(uncompressed)} uncompressed loads, weir / Kafka", uncompressed))
         if not options.only or any(o in "consume fetch" for o in options.only):

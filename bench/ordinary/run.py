@@ -19,11 +19,11 @@ MORNING_S, SETTLE_S, SHORTEST_DAY_S, WARM_UP_S = 10, 5, 30, 60
 LOG_LINES = 300
 
 
-def run(day: Day, kind: str, is_timed: bool, classes: Path) -> Result:
+def run(day: Day, kind: str, is_timed: bool, classes: Path, overrides: dict[str, str]) -> Result:
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
     with contextlib.ExitStack() as stack:
-        site = Site(stack, kit.Test(None, stack.enter_context(tempfile.TemporaryDirectory(prefix="weir-day-")), {}), day, kind, is_timed)
+        site = Site(stack, kit.Test(None, stack.enter_context(tempfile.TemporaryDirectory(prefix="weir-day-")), {}), day, kind, is_timed, overrides)
         nodes = site.cluster.brokers.values()
         stack.callback(lambda: print(*(f"The log of {it} ends:\n{it.tail(LOG_LINES)}" for it in nodes), sep="\n"))
         backlog, clients = site.end_offsets(), Clients(stack, site, classes)

@@ -25,7 +25,7 @@ Partition = tuple[str, int]
 class Site:
     """Three brokers have a separate controller. A single one is a standalone weir, or a combined node of Kafka."""
 
-    def __init__(self, stack: contextlib.ExitStack, test: Test, day: plan.Day, kind: str, is_timed: bool) -> None:
+    def __init__(self, stack: contextlib.ExitStack, test: Test, day: plan.Day, kind: str, is_timed: bool, overrides: dict[str, str]) -> None:
         self.day, self.is_timed, self.router, self.limits = day, is_timed, Router(test.scratch), Limits()
         self.authority = Authority(test.scratch) if day.tls else None
         self.disks = {node_id: stack.enter_context(Volume(test.scratch / f"disk-{node_id}", 8192))
@@ -38,7 +38,7 @@ class Site:
         test.expect_errors("")
         self.cluster = stack.enter_context(Cluster(
             test, [kind] * day.brokers, controllers=int(day.brokers > 1), heap="1g", budget_mib=plan.BUDGETS_MIB[day.budget], prepare=self._prepare,
-            properties=DEFAULTS | {"offsets.topic.num.partitions": 3} | ({} if day.budget == "guide" else {"memory.budget.bytes": None})))
+            properties=DEFAULTS | {"offsets.topic.num.partitions": 3} | ({} if day.budget == "guide" else {"memory.budget.bytes": None}) | overrides))
         self.bootstrap = ",".join(f"{self.router.nodes[it].address}:{CLIENT_PORT}" for it in self.cluster.brokers)
         self.assignments: dict[str, list[list[int]]] = {}
         self._create(plan.Topic(OFFSETS, 3, day.brokers, False), {"cleanup.policy": "compact"})
