@@ -3,7 +3,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>weir</groupId>
   <artifactId>weir-agent</artifactId>
-  <version>0.6.0</version>
+  <version>0.7.0</version>
   <description>Bounds the JDK's temporary direct buffers and the fetches of Kafka's consumers, and names the senders of large requests.</description>
   <licenses>
     <license><name>Apache-2.0</name></license>

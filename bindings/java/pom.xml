@@ -3,7 +3,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>weir</groupId>
   <artifactId>weir-consumer</artifactId>
-  <version>0.6.0</version>
+  <version>0.7.0</version>
   <description>weir's agent with a native consumer, which makes every KafkaConsumer obey buffer.memory.</description>
   <licenses>
     <license><name>Apache-2.0</name></license>
