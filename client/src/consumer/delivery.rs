@@ -26,7 +26,7 @@ impl Assignment {
     pub(super) fn deliver(
         &mut self,
         sink: &mut Sink<'_>,
-        mut quota: Option<FetchQuota>,
+        quota: &mut Option<FetchQuota>,
         poll: u64,
         account: &Account,
     ) -> Effects {
@@ -64,7 +64,7 @@ impl Assignment {
             let (count, start_offset) = (sink.records.len(), position.offset);
             let unread_bytes = self.decoder.unread_bytes();
             let outcome = self.decoder.read(position, sink, account);
-            if let Some(quota) = &mut quota {
+            if let Some(quota) = quota {
                 let last = sink.records[count..].last();
                 if position.offset > last.map_or(start_offset, |record| record.offset().saturating_add(1)) {
                     self.skipped.insert(id.clone());

@@ -249,6 +249,25 @@ impl Reader {
         Ok(poller.end.take())
     }
 
+    /// Makes each poll stop after `bytes`. The caller takes the rest of it with [`next_round`](Self::next_round), and so need not hold
+    /// all its records at once.
+    #[doc(hidden)]
+    pub fn poll_in_rounds(&mut self, bytes: usize) {
+        self.consumer.poller.round_bytes = bytes;
+    }
+
+    #[doc(hidden)]
+    pub fn has_next_round(&self) -> bool {
+        self.consumer.poller.has_next_round()
+    }
+
+    /// Replaces `records`, which are the last round of a poll, with its next round. It does not wait, so that round can be empty.
+    #[doc(hidden)]
+    pub fn next_round(&mut self, records: &mut Vec<Record>) {
+        let Consumer { poller, handle, .. } = &mut self.consumer;
+        poller.next_round(&handle.shared, records);
+    }
+
     /// Runs the current step of a rebalance until it finishes or would have to wait.
     pub fn advance(&mut self) {
         self.consumer.shared.run_step().now_or_never();
@@ -356,6 +375,13 @@ impl Control {
     pub fn give_back(&self, records: Vec<Record>) {
         let poll = self.shared.state.lock().polls;
         self.shared.update(|assignment| assignment.give_back(records, poll));
+    }
+
+    /// Moves the positions back before all records of the latest poll, which are then fetched again.
+    #[doc(hidden)]
+    pub fn take_back(&self) {
+        let poll = self.shared.state.lock().polls;
+        self.shared.update(|assignment| assignment.take_back(poll));
     }
 
     /// Like [`ConsumerHandle::position`], but without a timeout. It fails if the offset lookup gets an error that a retry is

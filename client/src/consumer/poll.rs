@@ -115,6 +115,13 @@ enum Next {
     Return,
 }
 
+/// What a poll may still return after a round.
+#[derive(Debug)]
+struct Rest {
+    limits: Limits,
+    quota: Option<FetchQuota>,
+}
+
 enum Attempt {
     /// The poll must first run a step of a rebalance.
     Rebalancing,
@@ -137,6 +144,9 @@ pub(super) struct Poller {
     /// The partition and its end offset, if the last poll returned without a record because it reached the end of that
     /// partition. It is set only with [`Limits::announces_ends`].
     pub(super) end: Option<(TopicPartition, i64)>,
+    /// A poll stops after this many bytes, and continues with [`next_round`](Self::next_round).
+    pub(super) round_bytes: usize,
+    rest: Option<Rest>,
 }
 
 impl Poller {
@@ -147,6 +157,8 @@ impl Poller {
             starved_since: None,
             next: Next::Fetch,
             end: None,
+            round_bytes: usize::MAX,
+            rest: None,
         }
     }
 
@@ -260,6 +272,23 @@ impl Poller {
         }
     }
 
+    pub(super) fn has_next_round(&self) -> bool {
+        self.rest.is_some()
+    }
+
+    /// Replaces `records`, which are the last round of a poll, with its next round. That round can be empty.
+    pub(super) fn next_round(&mut self, shared: &Shared, records: &mut Vec<Record>) {
+        // One record stays meanwhile, because a poll that has records neither waits for memory nor takes an error.
+        let last = records.pop();
+        records.clear();
+        if let (Some(last), Some(Rest { limits, .. })) = (last, &self.rest) {
+            let limits = Limits { records: limits.records + 1, ..*limits };
+            records.push(last);
+            self.deliver(&mut Polling { shared, has_ended: true }, records, limits, Instant::now());
+            records.remove(0);
+        }
+    }
+
     /// Takes the records that are ready. If other consumers can spare the memory to decompress them, it does not wait for that.
     fn attempt(
         &mut self,
@@ -283,7 +312,8 @@ impl Poller {
         limits: Limits,
         now: Instant,
     ) -> Attempt {
-        let shared = polling.shared;
+        let (shared, count) = (polling.shared, records.len());
+        let rest = self.rest.take().filter(|_| count > 0);
         let mut state = shared.state.lock();
         let State { assignment, polls, is_suspended, caller, repeated_bytes, .. } = &mut *state;
         if assignment.request_lookups() {
@@ -299,7 +329,7 @@ impl Poller {
         let mut sink = Sink {
             records,
             max_records: limits.records,
-            free_bytes,
+            free_bytes: free_bytes.min(self.round_bytes),
             work_bytes: work_bytes + 2 * MAX_REPEATED_BYTES.min(*repeated_bytes),
             parsed_bytes: 0,
             stops_at_last_record: follows_java,
@@ -309,8 +339,15 @@ impl Poller {
         let announces_ends = may_deliver && limits.announces_ends;
         self.end = announces_ends.then(|| assignment.next_end()).flatten();
         if may_deliver && self.end.is_none() {
-            let quota = follows_java.then(|| FetchQuota::new(&shared.config));
-            let effects = assignment.deliver(&mut sink, quota, *polls, &shared.account);
+            let mut quota =
+                rest.map_or_else(|| follows_java.then(|| FetchQuota::new(&shared.config)), |rest| rest.quota);
+            let effects = assignment.deliver(&mut sink, &mut quota, *polls, &shared.account);
+            if sink.free_bytes == 0 && free_bytes > self.round_bytes {
+                let bytes =
+                    free_bytes.saturating_sub(sink.records[count..].iter().map(Record::size_bytes).sum());
+                let limits = Limits { records: limits.records - sink.records.len(), bytes, ..limits };
+                self.rest = (limits.records > 0 && bytes > 0).then_some(Rest { limits, quota });
+            }
             if !sink.records.is_empty() {
                 *repeated_bytes = 0;
                 shared.account.progressed();

@@ -402,6 +402,44 @@ public final class Checks {
         return "a deserializer that closes its consumer gets an exception instead of freed records";
     }
 
+    /** It reads the topic of `longPolls`. The deserializer fails twice, each time after many large records of a poll. */
+    static String lateFailures() {
+        TopicPartition partition = new TopicPartition(topic + ".long", 0);
+        long[] pollBytes = {0};
+        Deserializer<String> failing = (name, bytes) -> {
+            if ((pollBytes[0] += bytes.length) > 300_000 && CALLS.size() < 2) {
+                called("failure");
+                if (CALLS.size() == 1) {
+                    throw new OutOfMemoryError();
+                }
+                throw new IllegalStateException("the registry is unreachable");
+            }
+            return "";
+        };
+        Map<String, Object> properties = new HashMap<>(PROPERTIES);
+        properties.putAll(Map.of("max.poll.records", 1000, "max.partition.fetch.bytes", 8 << 20));
+        try (Consumer<String, String> consumer = new KafkaConsumer<>(properties, new StringDeserializer(), failing)) {
+            consumer.assign(List.of(partition));
+            long[] next = {0};
+            consumer.seek(partition, 0);
+            until(() -> {
+                pollBytes[0] = 0;
+                try {
+                    consumer.poll(SHORT).forEach(record -> equal(record.offset(), next[0]++));
+                } catch (OutOfMemoryError e) {
+                    equal(CALLS.size(), 1);
+                }
+                equal(consumer.position(partition), next[0]);
+                if (next[0] == 1000 && CALLS.size() < 2) {
+                    // The polls were too short, because they overtook the fetches.
+                    consumer.seek(partition, next[0] = 0);
+                }
+                return next[0] == 1000;
+            });
+        }
+        return "an Error and an exception late in a long poll lose and repeat no record";
+    }
+
     static String errors() {
         try (Consumer<String, String> consumer = open("value.deserializer", RunsOutOfHeap.class)) {
             consumer.assign(List.of(first));

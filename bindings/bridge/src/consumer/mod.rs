@@ -2,6 +2,7 @@
 
 mod partitions;
 mod requests;
+mod rounds;
 mod waiting;
 
 use std::sync::Arc;

@@ -16,8 +16,9 @@ use std::time::Duration;
 use jni::JNIEnv;
 use jni::objects::{JByteArray, JClass};
 use jni::sys::{jint, jlong};
-use weir_bridge::{Limits, Step, guard};
+use weir_bridge::{Limits, Record, Step, guard};
 
+use self::sessions::Session;
 use self::wire::Writer;
 
 /// Runs the operation that `request` names. It returns null only with a pending Java exception.
@@ -47,25 +48,47 @@ pub extern "system" fn Java_weir_jni_Native_poll<'a>(
     max_bytes: jint,
     timeout_ns: jlong,
 ) -> JByteArray<'a> {
+    hand_over(&env, handle, buffer, max_bytes, |session, polled, bytes| {
+        let limits = Limits { records: max_records as usize, bytes };
+        session.consumer.poll(polled, limits, Duration::from_nanos(timeout_ns as u64))
+    })
+}
+
+/// Releases the current round of the last poll, and returns its next one as `poll` returns the first.
+#[expect(unsafe_code, reason = "the JVM finds it by this name")]
+#[unsafe(no_mangle)]
+extern "system" fn Java_weir_jni_Native_nextRound<'a>(
+    env: JNIEnv<'a>,
+    _: JClass<'a>,
+    handle: jlong,
+    buffer: JByteArray<'a>,
+    max_bytes: jint,
+) -> JByteArray<'a> {
+    hand_over(&env, handle, buffer, max_bytes, |session, polled, _| {
+        session.next_round(polled).map(Step::Done)
+    })
+}
+
+/// Responds with the records that `take` puts into its vector. Its last argument is the poll's limit in bytes.
+fn hand_over<'a>(
+    env: &JNIEnv<'a>,
+    handle: jlong,
+    buffer: JByteArray<'a>,
+    max_bytes: jint,
+    take: impl FnOnce(&Session, &mut Vec<Record>, usize) -> weir_bridge::Result<Step<()>>,
+) -> JByteArray<'a> {
     let mut copied = None;
     let step = guard(|| {
         let session = sessions::get(handle)?;
         let share_bytes = session.consumer.process().reader_copy_share_bytes() / memory::COPIES;
-        let limits = Limits { records: max_records as usize, bytes: share_bytes.min(max_bytes as usize) };
-        let mut polled = session.take_polled();
-        match session.consumer.poll(&mut polled, limits, Duration::from_nanos(timeout_ns as u64))? {
+        let (max_bytes, mut polled) = (share_bytes.min(max_bytes as usize), session.take_polled());
+        match take(&session, &mut polled, max_bytes)? {
             Step::Done(()) => {
-                // As in a fetch (KIP-74), a record that alone exceeds the poll's size limit is returned only as the first
-                // record of a poll.
-                if polled.len() > 1
-                    && let Some(last) = polled.pop_if(|last| records::payload_bytes(last) > limits.bytes)
-                {
-                    session.consumer.give_back(vec![last])?;
-                }
+                session.postpone_oversized(&mut polled, max_bytes)?;
                 session.charge_copies(&polled);
                 let array = guard(|| {
                     let head = records::describe(&session.consumer, &polled)?;
-                    Ok(records::copy_part(&env, buffer, head, &polled))
+                    Ok(records::copy_part(env, buffer, head, &polled))
                 });
                 session.hold(polled);
                 if !array.as_ref().is_ok_and(|array| !array.is_null()) {
@@ -78,10 +101,10 @@ pub extern "system" fn Java_weir_jni_Native_poll<'a>(
             Step::Pending => Ok(Step::Pending),
         }
     });
-    copied.unwrap_or_else(|| respond(&env, handle, step))
+    copied.unwrap_or_else(|| respond(env, handle, step))
 }
 
-/// Returns the part of the last poll that begins with its record `first`, in `buffer` if it fits. It returns null with a pending
+/// Returns the part of the current round that begins with its record `first`, in `buffer` if it fits. It returns null with a pending
 /// Java exception, or if a deserializer has closed the consumer or polled it.
 #[expect(unsafe_code, reason = "the JVM finds it by this name")]
 #[unsafe(no_mangle)]

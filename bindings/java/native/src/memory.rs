@@ -11,6 +11,8 @@ use weir_bridge::{Allocator, Consumer, Options, Prefetch, Process, Result, parse
 /// The most copies of a poll's records on the Java heap: the array that Java reads them from, and the deserialized records. That
 /// array has the whole poll if the poll is small, or is one large record.
 pub(crate) const COPIES: usize = 2;
+/// The bytes of a poll that are decompressed before Java deserializes them.
+const ROUND_BYTES: usize = 512 << 10;
 
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
@@ -25,6 +27,10 @@ pub(crate) fn open(mut options: Options) -> Result<Consumer> {
     let consumer = Consumer::in_process(options, &process)?;
     if let Some(bytes) = prefetch_bytes {
         consumer.limit_prefetch(Prefetch::OneFetch, bytes);
+    }
+    // A limit already bounds the polls, and is charged once for each.
+    if process.copy_share_bytes() == usize::MAX {
+        consumer.poll_in_rounds(ROUND_BYTES);
     }
     Ok(consumer)
 }

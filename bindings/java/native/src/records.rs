@@ -1,9 +1,10 @@
 //! Copies the records of a poll into a Java array, one small part at a time, for Java's `RecordReader`. The heap therefore does
 //! not hold a whole poll beside its deserialized records, and Java never has the address of native memory.
 //!
-//! A poll begins with the partitions whose position has advanced past offsets without a record, and with its runs of consecutive
-//! records of one partition. A part has the number of its records, and then their pieces. Records that are neighbours in one buffer
-//! form a piece, which is copied whole and is followed by the position of each record's fields in it.
+//! A large poll is decompressed in rounds. Each round says whether another follows, and then lists the partitions whose position has
+//! advanced past offsets without a record, and its runs of consecutive records of one partition. A part has the number of its records,
+//! and then their pieces. Records that are neighbours in one buffer form a piece, which is copied whole and is followed by the position
+//! of each record's fields in it.
 
 use jni::JNIEnv;
 use jni::objects::JByteArray;
@@ -26,12 +27,13 @@ const RECORD_BYTES: usize = 20 + 2 * FIELD_BYTES;
 /// The most bytes between two records of a piece. That allows for a record's own framing, but not for a batch's header.
 const MAX_GAP_BYTES: usize = 32;
 
-/// Encodes the start of a poll's response, which its first part follows.
+/// Encodes the start of a round's response, which its first part follows.
 pub(crate) fn describe(consumer: &Consumer, records: &[Record]) -> Result<Writer> {
     let runs: Vec<_> = records.chunk_by(share_run).collect();
     // A response that carries records carries none of the client's log lines. Those go with a later call, so that a failing
     // Java log appender cannot cause the records to be lost.
     let mut out = responses::step(&[], Ok(Step::Done(Writer::default())));
+    out.flag(consumer.has_next_round());
     out.list(&consumer.skipped(), |out, state| {
         responses::partition_state(out, state).i32(state.leader_epoch.unwrap_or(-1))
     });

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
@@ -16,16 +16,23 @@ static NEXT_NUMBER: AtomicI64 = AtomicI64::new(1);
 pub(crate) struct Session {
     pub(crate) consumer: Consumer,
     requests: Mutex<BTreeMap<i64, Request<Writer>>>,
-    /// The records of the last poll, which are kept while Java copies and deserializes them.
+    /// The records of the last poll's current round, which are kept while Java copies and deserializes them.
     polled: Mutex<Vec<Record>>,
+    /// The number of records in that poll's earlier rounds.
+    released: AtomicUsize,
     /// The memory charged for the Java heap copies of the last poll's records, if the process has a limit.
     copies: Mutex<Option<Copies>>,
 }
 
 pub(crate) fn open(consumer: Consumer) -> i64 {
     let handle = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
-    let session =
-        Session { consumer, requests: Mutex::default(), polled: Mutex::default(), copies: Mutex::default() };
+    let session = Session {
+        consumer,
+        requests: Mutex::default(),
+        polled: Mutex::default(),
+        released: AtomicUsize::new(0),
+        copies: Mutex::default(),
+    };
     SESSIONS.write().insert(handle, Arc::new(session));
     handle
 }
@@ -67,6 +74,19 @@ impl Session {
         std::mem::take(&mut *self.polled.lock())
     }
 
+    /// Replaces `records` with the next round of their poll.
+    pub(crate) fn next_round(&self, records: &mut Vec<Record>) -> Result<()> {
+        self.released.fetch_add(records.len(), Ordering::Relaxed);
+        self.consumer.next_round(records)
+    }
+
+    /// As in a fetch (KIP-74), a record that alone exceeds the poll's size limit is returned only as the first record of a poll.
+    pub(crate) fn postpone_oversized(&self, records: &mut Vec<Record>, max_bytes: usize) -> Result<()> {
+        let has_others = self.released.load(Ordering::Relaxed) + records.len() > 1;
+        let oversized = records.pop_if(|last| has_others && crate::records::payload_bytes(last) > max_bytes);
+        oversized.map_or(Ok(()), |last| self.consumer.give_back(vec![last]))
+    }
+
     /// Charges the memory limit for the copies of `records` on the Java heap, until Java calls `settle`.
     pub(crate) fn charge_copies(&self, records: &[Record]) {
         let process = self.consumer.process();
@@ -81,14 +101,19 @@ impl Session {
     }
 
     /// Releases the first `delivered` records of the last poll, and gives the others back to be polled again. Unlike a seek,
-    /// that needs no fetch, and an auto commit still does not cover the delivered records.
+    /// that needs no fetch, and an auto commit still does not cover the delivered records. If Java has lost records of an earlier
+    /// round, as it does after an `Error`, it delivers none, and the whole poll is fetched again.
     pub(crate) fn settle(&self, delivered: usize) -> Result<()> {
         self.copies.lock().take();
         let mut records = self.take_polled();
-        let result = match delivered < records.len() {
-            true => self.consumer.give_back(records.split_off(delivered)),
-            false => Ok(()),
-        };
+        let mut result = Ok(());
+        match delivered.checked_sub(self.released.swap(0, Ordering::Relaxed)) {
+            None => self.consumer.take_back(),
+            Some(count) if count < records.len() => {
+                result = self.consumer.give_back(records.split_off(count))
+            }
+            Some(_) => {}
+        }
         records.clear();
         self.hold(records);
         result

@@ -2,11 +2,13 @@ package weir.consumer;
 
 import java.lang.reflect.Method;
 import java.nio.ByteBuffer;
+import java.util.ArrayDeque;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.Queue;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
@@ -84,18 +86,32 @@ final class RecordReader<K, V> {
         }
     }
 
-    /** Walks through the parts and pieces of a poll, which native/src/records.rs describes. */
-    private final class Parts {
+    /** One round of a poll, with its parts and pieces. native/src/records.rs describes them. */
+    private final class Round {
+        final boolean isLast;
+        /** The runs that have not been read to their ends. */
+        final Queue<Run> runs;
+        int pieceAt;
+
+        private final Map<TopicPartition, OffsetAndMetadata> skipped;
         private Input in;
-        /** The index of the next record in the poll, and that of the first records after the current piece and part. */
+        /** The index of the next record in the round, and that of the first records after the current piece and part. */
         private int index;
         private int pieceEnd;
         private int partEnd;
-        int pieceAt;
 
-        Parts(Input first) {
+        Round(Input first) {
             in = first;
+            isLast = !in.flag();
+            skipped = readSkipped(in);
+            runs = new ArrayDeque<>(in.list(() -> new Run(first)));
             partEnd = in.int32();
+        }
+
+        /** The positions that the poll has advanced without a record, except in partitions whose records are given back. */
+        Map<TopicPartition, OffsetAndMetadata> skipped() {
+            runs.forEach(run -> skipped.remove(run.state.partition));
+            return skipped;
         }
 
         /** Returns the input at the fields of the next record. */
@@ -127,36 +143,35 @@ final class RecordReader<K, V> {
         try {
             Map<TopicPartition, List<ConsumerRecord<K, V>>> records = new HashMap<>();
             Map<TopicPartition, OffsetAndMetadata> nextOffsets = new HashMap<>();
-            Map<TopicPartition, OffsetAndMetadata> skipped = readSkipped(in);
-            List<Run> runs = in.list(() -> new Run(in));
-            if (isHeld) {
-                runs.forEach(run -> skipped.remove(run.state.partition));
-                if (skipped.isEmpty()) {
-                    return null;
-                }
-                runs = List.of();
-            }
-            Parts parts = new Parts(in);
-            int finished = 0;
+            Round round = new Round(in);
             long bytes = 0;
             try {
-                for (Run run : runs) {
-                    List<ConsumerRecord<K, V>> list = records.computeIfAbsent(run.state.partition, unused -> new ArrayList<>(run.count));
-                    readRun(parts, run, list);
-                    metrics.recordRecords(run.state, run.count, run.sizeBytes);
-                    nextOffsets.put(run.state.partition, after(list, run.state.position));
-                    bytes += run.sizeBytes + (long) run.count * MemoryProbe.RECORD_OVERHEAD_BYTES;
-                    finished++;
+                while (!isHeld) {
+                    for (Run run = round.runs.peek(); run != null; run = round.runs.peek()) {
+                        int count = run.count;
+                        List<ConsumerRecord<K, V>> list = records.computeIfAbsent(run.state.partition, unused -> new ArrayList<>(count));
+                        readRun(round, run, list);
+                        metrics.recordRecords(run.state, count, run.sizeBytes);
+                        nextOffsets.put(run.state.partition, after(list, run.state.position));
+                        bytes += run.sizeBytes + (long) count * MemoryProbe.RECORD_OVERHEAD_BYTES;
+                        round.runs.remove();
+                    }
+                    if (round.isLast) {
+                        break;
+                    }
+                    round = new Round(session.nextRound());
                 }
             } catch (RecordDeserializationException e) {
                 records.values().removeIf(List::isEmpty);
-                runs.subList(finished, runs.size()).forEach(run -> skipped.remove(run.state.partition));
-                if (records.isEmpty() && skipped.isEmpty()) {
+                if (records.isEmpty() && round.skipped().isEmpty()) {
                     throw e;
                 }
                 records.forEach((partition, list) -> nextOffsets.put(partition, after(list, 0)));
             }
-            nextOffsets.putAll(skipped);
+            nextOffsets.putAll(round.skipped());
+            if (isHeld && nextOffsets.isEmpty()) {
+                return null;
+            }
             ConsumerRecords<K, V> result =
                 Releases.isAtLeast(4, 0) ? new ConsumerRecords<>(records, nextOffsets) : new ConsumerRecords<>(records);
             delivered = result.count();
@@ -188,13 +203,13 @@ final class RecordReader<K, V> {
         return new OffsetAndMetadata(Math.max(position, last.offset() + 1), last.leaderEpoch(), "");
     }
 
-    private void readRun(Parts parts, Run run, List<ConsumerRecord<K, V>> records) {
+    private void readRun(Round round, Run run, List<ConsumerRecord<K, V>> records) {
         TopicPartition partition = run.state.partition;
         String topic = partition.topic();
         TimestampType type = run.type;
         for (int left = run.count; left > 0; left--) {
-            Input in = parts.next();
-            int pieceAt = parts.pieceAt;
+            Input in = round.next();
+            int pieceAt = round.pieceAt;
             long offset = in.int64();
             long timestamp = in.int64();
             int keyAt = pieceAt + in.int32();

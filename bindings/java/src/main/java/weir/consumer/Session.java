@@ -65,7 +65,12 @@ final class Session {
         return step(keep(buffer, block(sliceNs -> Native.poll(handle, buffer, maxRecords, maxBytes, sliceNs), timeoutNs)), events);
     }
 
-    /** The part of the last poll that begins with its record {@code first}. It overwrites the previous part. */
+    Input nextRound() {
+        byte[] buffer = buffer();
+        return step(keep(buffer, Native.nextRound(handle, buffer, maxPollBytes)), null);
+    }
+
+    /** The part of the current round that begins with its record {@code first}. It overwrites the previous part. */
     Input part(int first) {
         byte[] buffer = buffer();
         byte[] part = Native.part(handle, buffer, first);

@@ -69,7 +69,10 @@ public final class Native {
     /** Waits for records or an event. The response is in {@code buffer}, or in a new array if it does not fit. */
     public static native byte[] poll(long consumer, byte[] buffer, int maxRecords, int maxBytes, long timeoutNs);
 
-    /** The next part of the last poll, from its record {@code first} on, in {@code buffer} or a new array. Null if that poll has ended. */
+    /** Releases the current round of the last poll, and returns its next one as {@link #poll} returns the first. */
+    public static native byte[] nextRound(long consumer, byte[] buffer, int maxBytes);
+
+    /** The part of the current round that begins at {@code first}, in {@code buffer} or a new array. Null if its poll has ended. */
     public static native byte[] part(long consumer, byte[] buffer, int first);
 
     /** The bytes of a size in UTF-8, or -1. */
