@@ -43,6 +43,12 @@ impl ThreadRole {
         }
     }
 
+    /// The name of `count` such threads.
+    pub(crate) fn counted(&self, count: u64) -> Text {
+        let Text { en, zh } = self.label();
+        Text { en: en.strip_suffix('s').filter(|_| count == 1).unwrap_or(&en).to_owned(), zh }
+    }
+
     /// The broker's settings for the number of these threads and for the size of their transfers.
     pub(crate) fn settings(&self) -> Option<[&'static str; 2]> {
         Some(match self {

@@ -512,7 +512,7 @@ fn assumed_setting<'a>(facts: &Facts<'_>, source: &'a Text) -> Option<&'a str> {
 
 /// Describes a thread pool's worst case. A factor whose value is only assumed has no figure, and neither has the product.
 pub(super) fn describe_term(facts: &Facts<'_>, term: &JvmTerm) -> Text {
-    let (threads, role) = (term.threads, term.role.label());
+    let (threads, role) = (term.threads, term.role.counted(term.threads));
     let (each, sum) = (human(term.each_bytes).replace(".00", ""), human(term.peak_bytes()));
     let size = assumed_setting(facts, &term.size_from);
     let each = size.unwrap_or(&each);

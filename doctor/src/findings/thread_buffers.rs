@@ -168,9 +168,11 @@ fn largest_groups(facts: &Facts<'_>, account: &Account) -> Vec<Text> {
             };
             text!(" ({count}, {limit})", "（{count}，{limit}）"; count, limit)
         });
-        let name = match &group.listener {
-            Some(listener) => text!("network threads of {listener}", "{listener} 的网络线程"),
-            None => group.label(),
+        let role = group.role.counted(group.spread.count);
+        let name = match (&group.listener, &group.pattern) {
+            (Some(listener), _) => text!("{role} of {listener}", "{listener} 的{role}"; role),
+            (None, None) => role,
+            (None, Some(_)) => group.label(),
         };
         text!(
             "{share} % in {count} {name} × up to {each}{settings}",

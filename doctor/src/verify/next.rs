@@ -57,6 +57,8 @@ pub(super) fn step(id: &str, facts: &Facts<'_>) -> Option<Text> {
 }
 
 pub(super) fn with_step(says: &Text, step: &Text) -> Text {
+    let says =
+        Text { en: says.en.trim_end_matches('.').to_owned(), zh: says.zh.trim_end_matches('。').to_owned() };
     text!("{says}. Next: {step}", "{says}。下一步：{step}"; says, step)
 }
 
@@ -65,6 +67,12 @@ mod tests {
     use super::*;
     use crate::evidence::Evidence;
     use crate::verify::{CHECKS, HEALTH_CHECKS};
+
+    #[test]
+    fn a_sentence_before_a_step_has_one_period() {
+        let joined = with_step(&text!("It is full.", "已满。"), &text!("wait", "等待"));
+        assert_eq!((&*joined.en, &*joined.zh), ("It is full. Next: wait", "已满。下一步：等待"));
+    }
 
     #[test]
     fn every_check_has_a_next_step() {
