@@ -96,14 +96,12 @@ impl Process {
         self.limit.as_ref().map_or(usize::MAX, |limit| limit.bytes / 4 / consumers)
     }
 
-    /// Like [`copy_share_bytes`](Self::copy_share_bytes), but consumers take no share while they have nothing to read, or
-    /// wait for memory to decompress it. They may get records at any time, so ask again while copying, or charge the
-    /// copies with [`charge_copies`](Self::charge_copies).
+    /// Like [`copy_share_bytes`](Self::copy_share_bytes), but consumers with nothing to read take no share. They may get
+    /// records at any time, so ask again while copying, or charge the copies with [`charge_copies`](Self::charge_copies).
     pub fn reader_copy_share_bytes(&self) -> usize {
-        self.limit.as_ref().map_or(usize::MAX, |limit| {
-            let pools = limit.pools.metrics();
-            limit.bytes / 4 / pools.reading_pools.saturating_sub(pools.waiting_decoders).max(1)
-        })
+        self.limit
+            .as_ref()
+            .map_or(usize::MAX, |limit| limit.bytes / 4 / limit.pools.metrics().reading_pools.max(1))
     }
 
     /// Charges memory for the records that one poll copies into the host language's heap. It waits only when an oversized

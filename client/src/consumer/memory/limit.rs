@@ -55,9 +55,6 @@ pub struct LimitMetrics {
     pub reading_pools: usize,
     /// The number of memory pools that wait for memory which other pools are using.
     pub waiters: usize,
-    /// The number of those pools that have a batch, and wait for the memory to decompress it.
-    #[doc(hidden)]
-    pub waiting_decoders: usize,
     /// A limit under which the consumers that are reading would not wait for each other, judging by their batches so far.
     pub sufficient_bytes: usize,
 }
@@ -124,7 +121,6 @@ impl MemoryLimit {
             pools: policy.open,
             reading_pools: policy.reading,
             waiters: policy.waiters(),
-            waiting_decoders: policy.waiting_decoders(),
             sufficient_bytes: policy.sufficient_bytes(),
         }
     }

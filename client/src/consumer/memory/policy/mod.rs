@@ -220,11 +220,6 @@ impl Policy {
         self.queue.len()
     }
 
-    /// The number of pools whose poll waits for memory to decompress.
-    pub(super) fn waiting_decoders(&self) -> usize {
-        self.queue.values().filter(|want| want.purpose > Purpose::Batch).count()
-    }
-
     /// Lets time pass: drops the waiters that have stopped asking.
     pub(super) fn advance(&mut self, now: Instant) {
         let elapsed = now - self.advanced_at;

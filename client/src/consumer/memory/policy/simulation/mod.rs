@@ -239,16 +239,3 @@ fn only_frequent_evictions_add_up_to_a_warning() {
         assert_eq!(policy.take_advice().is_some(), warns);
     }
 }
-
-#[test]
-fn only_pools_that_wait_to_decompress_count_as_waiting_decoders() {
-    let now = std::time::Instant::now();
-    let mut policy = super::Policy::new(4 * MIB, now);
-    let active = super::Usage { is_open: true, is_reading: true, is_active: true, ..Default::default() };
-    let granted = [super::Purpose::State, super::Purpose::State, super::Purpose::Batch].map(|purpose| {
-        let id = policy.join(now);
-        policy.report(id, active, now);
-        policy.borrow(id, purpose, 3 * MIB, now)
-    });
-    assert_eq!((granted, policy.waiters(), policy.waiting_decoders()), ([true, false, false], 2, 1));
-}
