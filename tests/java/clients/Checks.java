@@ -391,6 +391,7 @@ public final class Checks {
         List<Consumer<String, String>> own = new ArrayList<>();
         Deserializer<String> closing = (name, bytes) -> {
             if (new String(bytes, UTF_8).equals(value(8))) {
+                fails(IllegalStateException.class, () -> own.get(0).poll(SHORT));
                 own.get(0).close();
             }
             return "";
@@ -399,7 +400,7 @@ public final class Checks {
         own.get(0).assign(List.of(first));
         own.get(0).seek(first, 0);
         fails(IllegalStateException.class, () -> read(own.get(0), 10));
-        return "a deserializer that closes its consumer gets an exception instead of freed records";
+        return "a deserializer that polls or closes its consumer gets an exception instead of other or freed records";
     }
 
     /** It reads the topic of `longPolls`. The deserializer fails twice, each time after many large records of a poll. */

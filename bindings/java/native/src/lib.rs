@@ -105,7 +105,7 @@ fn hand_over<'a>(
 }
 
 /// Returns the part of the current round that begins with its record `first`, in `buffer` if it fits. It returns null with a pending
-/// Java exception, or if a deserializer has closed the consumer or polled it.
+/// Java exception, or if a deserializer has closed the consumer.
 #[expect(unsafe_code, reason = "the JVM finds it by this name")]
 #[unsafe(no_mangle)]
 extern "system" fn Java_weir_jni_Native_part<'a>(

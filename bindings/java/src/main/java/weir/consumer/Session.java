@@ -22,6 +22,7 @@ final class Session {
     /** Polls reuse it, but a consumer that is slow or forgotten does not keep it from the collector. */
     private WeakReference<byte[]> pollBuffer = new WeakReference<>(null);
     private int maxPollBytes;
+    private boolean isUnsettled;
 
     Session(Output open, Log log, String groupId) {
         this.log = log;
@@ -60,9 +61,14 @@ final class Session {
 
     /** Records or advanced positions, which {@link #settle} must follow, or null after an event or a part of the timeout. */
     Input poll(int maxRecords, int maxBytes, long timeoutNs, Consumer<Input> events) {
+        if (isUnsettled) {
+            throw new IllegalStateException("A deserializer must not poll its own consumer.");
+        }
         maxPollBytes = maxBytes;
         byte[] buffer = buffer();
-        return step(keep(buffer, block(sliceNs -> Native.poll(handle, buffer, maxRecords, maxBytes, sliceNs), timeoutNs)), events);
+        Input records = step(keep(buffer, block(sliceNs -> Native.poll(handle, buffer, maxRecords, maxBytes, sliceNs), timeoutNs)), events);
+        isUnsettled = records != null;
+        return records;
     }
 
     Input nextRound() {
@@ -75,7 +81,7 @@ final class Session {
         byte[] buffer = buffer();
         byte[] part = Native.part(handle, buffer, first);
         if (part == null) {
-            throw new IllegalStateException("A deserializer has closed or polled its own consumer.");
+            throw new IllegalStateException("A deserializer has closed its own consumer.");
         }
         return new Input(keep(buffer, part));
     }
@@ -97,6 +103,7 @@ final class Session {
 
     /** The application gets the first {@code delivered} records of the last poll. The next poll returns the others again. */
     void settle(int delivered) {
+        isUnsettled = false;
         Native.settle(handle, delivered);
     }
 
