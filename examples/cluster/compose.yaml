@@ -24,6 +24,7 @@ services:
     build:
       context: ../..
       target: jvm
+      args: [PGO=false]  # the shorter build
     environment:
       <<: *environment
       KAFKA_NODE_ID: 1

@@ -2,7 +2,9 @@
 services:
   weir:
     image: weir
-    build: ../..
+    build:
+      context: ../..
+      args: [PGO=false]  # the shorter build
     pull_policy: never
     ports:
       - 127.0.0.1:9092:9092
