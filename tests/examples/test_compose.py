@@ -37,9 +37,17 @@ class ComposeTerminal(Terminal):
             while concurrent.futures.wait([output], timeout=2).not_done:
                 for name in self.running():
                     self.podman.attempt("healthcheck", "run", name)
-        if " stop " in command:
+        if output.exception():
+            self.keep_evidence()
+        elif " stop " in command:
             self.await_resolver(stopped=command.split()[-1])
         return output.result()
+
+    def keep_evidence(self):
+        """A command that cannot reach a node may have failed in that node, or in podman's resolver."""
+        for name in self.running():
+            (self.test.scratch / f"{name}.log").write_text(self.podman.logs(name))
+            print(f"{name} resolves:", self.podman.attempt("exec", name, "getent", "hosts", *self.services).stdout)
 
     def await_resolver(self, stopped):
         """podman restarts its resolver in the background when a container stops."""
