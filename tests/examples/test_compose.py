@@ -31,6 +31,8 @@ class ComposeTerminal(Terminal):
     def run(self, command):
         if command.endswith(" down"):
             self.check_containers()
+        if " stop " in command:
+            self.pin_gateway()
         with concurrent.futures.ThreadPoolExecutor() as pool:
             output = pool.submit(super().run, command)
             # Without systemd, podman does not run the health checks by itself.
@@ -42,6 +44,11 @@ class ComposeTerminal(Terminal):
         elif " stop " in command:
             self.await_resolver(stopped=command.split()[-1])
         return output.result()
+
+    def pin_gateway(self):
+        """podman's bridge borrows a container's MAC address. When that container stops, the others lose the resolver until their ARP entries expire."""
+        bridge, = json.loads(self.test.run(*self.podman.command("ip", "-json", "link", "show", "type", "bridge")))
+        self.test.run(*self.podman.command("ip", "link", "set", bridge["ifname"], "address", bridge["address"]))
 
     def keep_evidence(self):
         """A command that cannot reach a node may have failed in that node, or in podman's resolver."""
