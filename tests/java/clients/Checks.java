@@ -386,21 +386,23 @@ public final class Checks {
         return "buffer.memory sizes the pool, max.poll.bytes ends a poll after at least one record, and a larger record comes alone";
     }
 
-    /** The last record is too large to be copied to the heap together with the others. */
+    /** It reads the topic of `longPolls`. */
     static String closingDeserializer() {
+        TopicPartition partition = new TopicPartition(topic + ".long", 0);
         List<Consumer<String, String>> own = new ArrayList<>();
         Deserializer<String> closing = (name, bytes) -> {
-            if (new String(bytes, UTF_8).equals(value(8))) {
+            if (CALLS.isEmpty()) {
+                called("close");
                 fails(IllegalStateException.class, () -> own.get(0).poll(SHORT));
                 own.get(0).close();
             }
             return "";
         };
         own.add(new KafkaConsumer<>(PROPERTIES, new StringDeserializer(), closing));
-        own.get(0).assign(List.of(first));
-        own.get(0).seek(first, 0);
-        fails(IllegalStateException.class, () -> read(own.get(0), 10));
-        return "a deserializer that polls or closes its consumer gets an exception instead of other or freed records";
+        own.get(0).assign(List.of(partition));
+        own.get(0).seek(partition, 0);
+        fails(IllegalStateException.class, () -> read(own.get(0), 1000));
+        return "a deserializer that polls or closes its consumer causes an exception instead of wrong records";
     }
 
     /** It reads the topic of `longPolls`. The deserializer fails twice, each time after many large records of a poll. */

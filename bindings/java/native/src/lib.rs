@@ -35,7 +35,7 @@ pub extern "system" fn Java_weir_jni_Native_call<'a>(
     respond(&env, handle, step)
 }
 
-/// Polls the consumer. The first part of the records is returned in `buffer` if it fits, and Java must then call `settle`.
+/// Polls the consumer. The first round of records is returned in `buffer` if it fits, and Java must then call `settle`.
 /// It returns null only with a pending Java exception.
 #[expect(unsafe_code, reason = "the JVM finds it by this name")]
 #[unsafe(no_mangle)]
@@ -86,10 +86,7 @@ fn hand_over<'a>(
             Step::Done(()) => {
                 session.postpone_oversized(&mut polled, max_bytes)?;
                 session.charge_copies(&polled);
-                let array = guard(|| {
-                    let head = records::describe(&session.consumer, &polled)?;
-                    Ok(records::copy_part(env, buffer, head, &polled))
-                });
+                let array = guard(|| records::copy(env, buffer, &session.consumer, &polled));
                 session.hold(polled);
                 if !array.as_ref().is_ok_and(|array| !array.is_null()) {
                     session.settle(0)?;
@@ -102,26 +99,6 @@ fn hand_over<'a>(
         }
     });
     copied.unwrap_or_else(|| respond(env, handle, step))
-}
-
-/// Returns the part of the current round that begins with its record `first`, in `buffer` if it fits. It returns null with a pending
-/// Java exception, or if a deserializer has closed the consumer.
-#[expect(unsafe_code, reason = "the JVM finds it by this name")]
-#[unsafe(no_mangle)]
-extern "system" fn Java_weir_jni_Native_part<'a>(
-    env: JNIEnv<'a>,
-    _: JClass<'a>,
-    handle: jlong,
-    buffer: JByteArray<'a>,
-    first: jint,
-) -> JByteArray<'a> {
-    let part = guard(|| {
-        let session = sessions::get(handle)?;
-        let polled = session.polled();
-        let rest = polled.get(first as usize..).filter(|rest| !rest.is_empty());
-        Ok(rest.map(|rest| records::copy_part(&env, buffer, Writer::default(), rest)))
-    });
-    part.ok().flatten().unwrap_or_default()
 }
 
 /// Releases the first `delivered` records of the last poll, and gives the others back to the consumer for the next poll.

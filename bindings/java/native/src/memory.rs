@@ -8,10 +8,10 @@ use jni::sys::{jboolean, jint, jlong};
 use parking_lot::Mutex;
 use weir_bridge::{Allocator, Consumer, Options, Prefetch, Process, Result, parse_size};
 
-/// The most copies of a poll's records on the Java heap: the array that Java reads them from, and the deserialized records. That
-/// array has the whole poll if the poll is small, or is one large record.
+/// The number of copies of a poll's records on the Java heap: the array that Java reads them from, and the deserialized
+/// records.
 pub(crate) const COPIES: usize = 2;
-/// The bytes of a poll that are decompressed before Java deserializes them.
+/// The bytes of a poll that are decompressed and copied before Java deserializes them.
 const ROUND_BYTES: usize = 512 << 10;
 
 #[global_allocator]

@@ -1,23 +1,22 @@
-//! Copies the records of a poll into a Java array, one small part at a time, for Java's `RecordReader`. The heap therefore does
-//! not hold a whole poll beside its deserialized records, and Java never has the address of native memory.
-//!
-//! A large poll is decompressed in rounds. Each round says whether another follows, and then lists the partitions whose position has
-//! advanced past offsets without a record, and its runs of consecutive records of one partition. A part has the number of its records,
-//! and then their pieces. Records that are neighbours in one buffer form a piece, which is copied whole and is followed by the position
-//! of each record's fields in it.
+//! Copies one round of a poll into a Java array, for Java's `RecordReader`. Consecutive records of one partition form
+//! runs; the array lists the runs first, then each run's records. Records that are neighbours in one buffer form a piece, which
+//! is copied whole and is followed by the position of each record's fields in it. Before the runs come a flag for a further
+//! round, and the partitions whose position has advanced past offsets without a record.
 
 use jni::JNIEnv;
 use jni::objects::JByteArray;
-use weir_bridge::{Consumer, Record, Result, Step, TimestampType};
+use weir_bridge::{Consumer, Error, Kind, Record, Result, Step, TimestampType};
 
 use crate::responses;
 use crate::wire::Writer;
 
-/// The size of a part, unless its only record is larger. Java then reads the part from the CPU's cache.
-const PART_BYTES: usize = 32 << 10;
-/// A piece of at least this size is copied into the Java array by its own JNI call. Smaller pieces and the records' positions are
-/// collected in a staging buffer.
+/// Small pieces and the records' positions are collected in a staging buffer of this size, because each copy into the Java array is a JNI call.
+const STAGE_BYTES: usize = 32 << 10;
+/// A piece of at least this size is copied into the Java array by its own JNI call, without being staged.
 const DIRECT_BYTES: usize = 2 << 10;
+/// The size of the header before each run of records that share a partition, a leader epoch and a timestamp type. The header
+/// holds the leader epoch and the timestamp type.
+const RUN_BYTES: usize = 5;
 /// The size of the header before each piece: the number of its records, and its length.
 const PIECE_BYTES: usize = 8;
 /// The size of a field's position and length.
@@ -26,54 +25,53 @@ const FIELD_BYTES: usize = 8;
 const RECORD_BYTES: usize = 20 + 2 * FIELD_BYTES;
 /// The most bytes between two records of a piece. That allows for a record's own framing, but not for a batch's header.
 const MAX_GAP_BYTES: usize = 32;
+/// The largest array that every JVM allows.
+const MAX_ARRAY_BYTES: usize = i32::MAX as usize - 8;
 
-/// Encodes the start of a round's response, which its first part follows.
-pub(crate) fn describe(consumer: &Consumer, records: &[Record]) -> Result<Writer> {
-    let runs: Vec<_> = records.chunk_by(share_run).collect();
-    // A response that carries records carries none of the client's log lines. Those go with a later call, so that a failing
-    // Java log appender cannot cause the records to be lost.
-    let mut out = responses::step(&[], Ok(Step::Done(Writer::default())));
-    out.flag(consumer.has_next_round());
-    out.list(&consumer.skipped(), |out, state| {
-        responses::partition_state(out, state).i32(state.leader_epoch.unwrap_or(-1))
-    });
-    out.i32(runs.len() as i32);
-    for run in runs {
-        responses::partition_state(&mut out, &consumer.partition_state(run[0].topic_partition())?);
-        out.i32(run.len() as i32).i64(run.iter().map(Record::size_bytes).sum::<usize>() as i64);
-        out.i32(run[0].leader_epoch().unwrap_or(-1));
-        out.flag(run[0].timestamp_type() == TimestampType::LogAppendTime);
-    }
-    Ok(out)
-}
-
-/// Copies `head` and the first part of `records` into `buffer` or a larger array, and returns that array. If the Java heap is full,
-/// it returns null with a pending `OutOfMemoryError`.
-pub(crate) fn copy_part<'a>(
+/// Copies `records` into `buffer` or a larger array, and returns that array. If the Java heap is full, it
+/// returns null with a pending `OutOfMemoryError`.
+pub(crate) fn copy<'a>(
     env: &JNIEnv<'a>,
     buffer: JByteArray<'a>,
-    mut head: Writer,
+    consumer: &Consumer,
     records: &[Record],
-) -> JByteArray<'a> {
-    let (mut count, mut part_bytes) = (0, 0);
-    for bytes in records.iter().map(most_bytes) {
-        if count > 0 && part_bytes + bytes > PART_BYTES {
-            break;
+) -> Result<JByteArray<'a>> {
+    let runs: Vec<_> = records.chunk_by(|left, right| run_of(left) == run_of(right)).collect();
+    // A response that carries records carries none of the client's log lines. Those go with a later call, so that a failing
+    // Java log appender cannot cause the records to be lost.
+    let mut stage = responses::step(&[], Ok(Step::Done(Writer::default())));
+    stage.flag(consumer.has_next_round());
+    stage.list(&consumer.skipped(), |out, state| {
+        responses::partition_state(out, state).i32(state.leader_epoch.unwrap_or(-1))
+    });
+    stage.i32(runs.len() as i32);
+    let (mut size_bytes, mut pieces) = (0, Vec::with_capacity(runs.len()));
+    for run in &runs {
+        responses::partition_state(&mut stage, &consumer.partition_state(run[0].topic_partition())?);
+        stage.i32(run.len() as i32).i64(run.iter().map(Record::size_bytes).sum::<usize>() as i64);
+        let header_count: usize = run.iter().map(|record| record.headers().len()).sum();
+        size_bytes += RUN_BYTES + run.len() * RECORD_BYTES + header_count * 2 * FIELD_BYTES;
+        for (index, records) in run.chunk_by(are_neighbours).enumerate() {
+            let ((buffer, first), (_, last)) = (records[0].place(), records[records.len() - 1].place());
+            pieces.push(Piece { records, bytes: &buffer[first.start..last.end], begins_run: index == 0 });
+            size_bytes += PIECE_BYTES + last.end - first.start;
         }
-        (count, part_bytes) = (count + 1, part_bytes + bytes);
     }
-    let size_bytes = head.i32(count as i32).as_bytes().len() + part_bytes;
-    head.reserve(part_bytes.min(PART_BYTES));
-    fill(env, buffer, size_bytes, head, &records[..count]).unwrap_or_default()
+    size_bytes += stage.as_bytes().len();
+    if size_bytes > MAX_ARRAY_BYTES {
+        let message =
+            format!("a poll of {size_bytes} bytes does not fit in a Java array; lower max.poll.bytes");
+        return Err(Error::new(Kind::OutOfMemory, message));
+    }
+    stage.reserve(size_bytes.min(STAGE_BYTES + DIRECT_BYTES));
+    Ok(fill(env, buffer, size_bytes, stage, &pieces).unwrap_or_default())
 }
 
-/// The most bytes that a record adds to a part.
-fn most_bytes(record: &Record) -> usize {
-    PIECE_BYTES
-        + MAX_GAP_BYTES
-        + record.size_bytes()
-        + RECORD_BYTES
-        + record.headers().len() * 2 * FIELD_BYTES
+/// Records that are neighbours in one buffer, and the part of that buffer that holds them.
+struct Piece<'a> {
+    records: &'a [Record],
+    bytes: &'a [u8],
+    begins_run: bool,
 }
 
 fn are_neighbours(left: &Record, right: &Record) -> bool {
@@ -89,12 +87,10 @@ fn locate(piece: &[u8], field: Option<&[u8]>) -> [u8; FIELD_BYTES] {
     ((at as u64) << 32 | u64::from(len)).to_be_bytes()
 }
 
-/// Whether two consecutive records share their partition metadata. Topic names are compared by address, because the records of one
-/// partition share that allocation; a false mismatch would only split a run.
-#[inline(always)]
-fn share_run(left: &Record, right: &Record) -> bool {
-    let key = |it: &Record| (it.partition(), it.leader_epoch(), it.timestamp_type(), it.topic().as_ptr());
-    key(left) == key(right)
+/// Returns the key by which consecutive records are grouped into runs that share their partition metadata. Topic names are
+/// compared by address, because the records of one partition share that allocation; a false mismatch would only split a run.
+fn run_of(record: &Record) -> impl PartialEq {
+    (record.partition(), record.leader_epoch(), record.timestamp_type(), record.topic().as_ptr())
 }
 
 /// Returns the size in bytes of a record's key, value and headers.
@@ -109,16 +105,18 @@ fn fill<'a>(
     mut array: JByteArray<'a>,
     size_bytes: usize,
     stage: Writer,
-    records: &[Record],
+    pieces: &[Piece<'_>],
 ) -> jni::errors::Result<JByteArray<'a>> {
     if (env.get_array_length(&array)? as usize) < size_bytes {
         let spare_bytes = (size_bytes / 4).min(1 << 20);
-        array = env.new_byte_array((size_bytes + spare_bytes).try_into().unwrap_or(i32::MAX))?;
+        array = env.new_byte_array((size_bytes + spare_bytes).min(MAX_ARRAY_BYTES) as i32)?;
     }
     let mut out = ArrayWriter { env, array: &array, at: 0, stage };
-    for records in records.chunk_by(are_neighbours) {
-        let ((buffer, first), (_, last)) = (records[0].place(), records[records.len() - 1].place());
-        let bytes = &buffer[first.start..last.end];
+    for &Piece { records, bytes, begins_run } in pieces {
+        if begins_run {
+            out.stage.i32(records[0].leader_epoch().unwrap_or(-1));
+            out.stage.flag(records[0].timestamp_type() == TimestampType::LogAppendTime);
+        }
         out.stage.i32(records.len() as i32);
         out.piece(bytes)?;
         for record in records {
@@ -162,7 +160,7 @@ impl ArrayWriter<'_, '_> {
 
     #[inline(always)]
     fn put(&mut self, bytes: &[u8]) -> jni::errors::Result<()> {
-        if self.stage.raw(bytes).as_bytes().len() >= PART_BYTES { self.flush() } else { Ok(()) }
+        if self.stage.raw(bytes).as_bytes().len() >= STAGE_BYTES { self.flush() } else { Ok(()) }
     }
 
     #[cold]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard, RwLock};
+use parking_lot::{Mutex, RwLock};
 use weir_bridge::{Consumer, Copies, Error, Kind, Record, Request, Result, Step};
 
 use crate::wire::Writer;
@@ -16,7 +16,7 @@ static NEXT_NUMBER: AtomicI64 = AtomicI64::new(1);
 pub(crate) struct Session {
     pub(crate) consumer: Consumer,
     requests: Mutex<BTreeMap<i64, Request<Writer>>>,
-    /// The records of the last poll's current round, which are kept while Java copies and deserializes them.
+    /// The records of the last poll's current round, which are kept while Java deserializes their copies.
     polled: Mutex<Vec<Record>>,
     /// The number of records in that poll's earlier rounds.
     released: AtomicUsize,
@@ -63,10 +63,6 @@ impl Session {
     /// Java consumer uses its requests.
     pub(crate) fn wait(&self, number: i64, timeout: Duration) -> Result<Step<Writer>> {
         self.consumer.wait(self.requests.lock().get_mut(&number).expect("the request was forgotten"), timeout)
-    }
-
-    pub(crate) fn polled(&self) -> MutexGuard<'_, Vec<Record>> {
-        self.polled.lock()
     }
 
     /// Takes the vector that held the last poll's records, so that the next poll reuses its capacity.

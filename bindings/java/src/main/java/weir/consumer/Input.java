@@ -99,7 +99,7 @@ final class Input {
         return size < 0 ? null : Arrays.copyOfRange(array, start, start + size);
     }
 
-    /** Not a copy: the next part of a poll overwrites it. */
+    /** Not a copy: the next round of a poll overwrites it. */
     ByteBuffer view(int start, int size) {
         return ByteBuffer.wrap(array, start, size).slice();
     }

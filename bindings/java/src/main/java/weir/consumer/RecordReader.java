@@ -45,9 +45,9 @@ final class RecordReader<K, V> {
     private enum Access {
         /** As a copy, because it reads only arrays. */
         COPY,
-        /** As a view of the part's array, which it does not keep. */
+        /** As a view of the round's array, which it does not keep. */
         VIEW,
-        /** As a buffer with a copy, because the next part would overwrite a view that it kept. */
+        /** As a buffer with a copy, because the next round would overwrite a view that it kept. */
         BUFFER;
 
         static Access of(Deserializer<?> deserializer) {
@@ -74,62 +74,34 @@ final class RecordReader<K, V> {
         final int count;
         /** The size of the records in their batches, uncompressed. */
         final long sizeBytes;
-        final Optional<Integer> epoch;
-        final TimestampType type;
 
         Run(Input in) {
             state = new PartitionState(in);
             count = in.int32();
             sizeBytes = in.int64();
-            epoch = in.epoch();
-            type = in.flag() ? TimestampType.LOG_APPEND_TIME : TimestampType.CREATE_TIME;
         }
     }
 
-    /** One round of a poll, with its parts and pieces. native/src/records.rs describes them. */
+    /** The records of a poll that are copied together. native/src/records.rs has the encoding. */
     private final class Round {
+        /** It is at the records of the first of the {@code runs}. */
+        final Input in;
         final boolean isLast;
         /** The runs that have not been read to their ends. */
         final Queue<Run> runs;
-        int pieceAt;
-
         private final Map<TopicPartition, OffsetAndMetadata> skipped;
-        private Input in;
-        /** The index of the next record in the round, and that of the first records after the current piece and part. */
-        private int index;
-        private int pieceEnd;
-        private int partEnd;
 
-        Round(Input first) {
-            in = first;
+        Round(Input in) {
+            this.in = in;
             isLast = !in.flag();
             skipped = readSkipped(in);
-            runs = new ArrayDeque<>(in.list(() -> new Run(first)));
-            partEnd = in.int32();
+            runs = new ArrayDeque<>(in.list(() -> new Run(in)));
         }
 
         /** The positions that the poll has advanced without a record, except in partitions whose records are given back. */
         Map<TopicPartition, OffsetAndMetadata> skipped() {
             runs.forEach(run -> skipped.remove(run.state.partition));
             return skipped;
-        }
-
-        /** Returns the input at the fields of the next record. */
-        Input next() {
-            if (index == pieceEnd) {
-                beginPiece();
-            }
-            index++;
-            return in;
-        }
-
-        private void beginPiece() {
-            if (index == partEnd) {
-                in = session.part(index);
-                partEnd += in.int32();
-            }
-            pieceEnd += in.int32();
-            pieceAt = in.skip(in.int32());
         }
     }
 
@@ -150,7 +122,7 @@ final class RecordReader<K, V> {
                     for (Run run = round.runs.peek(); run != null; run = round.runs.peek()) {
                         int count = run.count;
                         List<ConsumerRecord<K, V>> list = records.computeIfAbsent(run.state.partition, unused -> new ArrayList<>(count));
-                        readRun(round, run, list);
+                        readRun(round.in, run, list);
                         metrics.recordRecords(run.state, count, run.sizeBytes);
                         nextOffsets.put(run.state.partition, after(list, run.state.position));
                         bytes += run.sizeBytes + (long) count * MemoryProbe.RECORD_OVERHEAD_BYTES;
@@ -203,13 +175,17 @@ final class RecordReader<K, V> {
         return new OffsetAndMetadata(Math.max(position, last.offset() + 1), last.leaderEpoch(), "");
     }
 
-    private void readRun(Round round, Run run, List<ConsumerRecord<K, V>> records) {
+    private void readRun(Input in, Run run, List<ConsumerRecord<K, V>> records) {
         TopicPartition partition = run.state.partition;
         String topic = partition.topic();
-        TimestampType type = run.type;
-        for (int left = run.count; left > 0; left--) {
-            Input in = round.next();
-            int pieceAt = round.pieceAt;
+        Optional<Integer> epoch = in.epoch();
+        TimestampType type = in.flag() ? TimestampType.LOG_APPEND_TIME : TimestampType.CREATE_TIME;
+        int pieceAt = 0;
+        for (int left = run.count, leftInPiece = 0; left > 0; left--, leftInPiece--) {
+            if (leftInPiece == 0) {
+                leftInPiece = in.int32();
+                pieceAt = in.skip(in.int32());
+            }
             long offset = in.int64();
             long timestamp = in.int64();
             int keyAt = pieceAt + in.int32();
@@ -226,7 +202,7 @@ final class RecordReader<K, V> {
                 isKey = false;
                 V value = deserialize(values, valueAccess, topic, headers, in, valueAt, valueSize);
                 records.add(new ConsumerRecord<>(
-                    topic, partition.partition(), offset, timestamp, type, keySize, valueSize, key, value, headers, run.epoch));
+                    topic, partition.partition(), offset, timestamp, type, keySize, valueSize, key, value, headers, epoch));
             } catch (RuntimeException e) {
                 int count = run.count - left;
                 metrics.recordConsumed(run.state, count, run.sizeBytes * count / run.count, System.currentTimeMillis());

@@ -76,16 +76,6 @@ final class Session {
         return step(keep(buffer, Native.nextRound(handle, buffer, maxPollBytes)), null);
     }
 
-    /** The part of the current round that begins with its record {@code first}. It overwrites the previous part. */
-    Input part(int first) {
-        byte[] buffer = buffer();
-        byte[] part = Native.part(handle, buffer, first);
-        if (part == null) {
-            throw new IllegalStateException("A deserializer has closed its own consumer.");
-        }
-        return new Input(keep(buffer, part));
-    }
-
     private byte[] buffer() {
         byte[] kept = pollBuffer.get();
         return kept == null ? NO_BUFFER : kept;

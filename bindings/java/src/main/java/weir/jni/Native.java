@@ -72,9 +72,6 @@ public final class Native {
     /** Releases the current round of the last poll, and returns its next one as {@link #poll} returns the first. */
     public static native byte[] nextRound(long consumer, byte[] buffer, int maxBytes);
 
-    /** The part of the current round that begins at {@code first}, in {@code buffer} or a new array. Null if its poll has ended. */
-    public static native byte[] part(long consumer, byte[] buffer, int first);
-
     /** The bytes of a size in UTF-8, or -1. */
     static native long parseSize(byte[] size);
 
