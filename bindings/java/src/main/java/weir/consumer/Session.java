@@ -3,6 +3,7 @@ package weir.consumer;
 import java.lang.ref.WeakReference;
 import java.util.function.Consumer;
 import java.util.function.LongFunction;
+import java.util.function.UnaryOperator;
 import org.apache.kafka.common.errors.InterruptException;
 import weir.jni.Memory;
 import weir.jni.Native;
@@ -65,30 +66,26 @@ final class Session {
             throw new IllegalStateException("A deserializer must not poll its own consumer.");
         }
         maxPollBytes = maxBytes;
-        byte[] buffer = buffer();
-        Input records = step(keep(buffer, block(sliceNs -> Native.poll(handle, buffer, maxRecords, maxBytes, sliceNs), timeoutNs)), events);
+        Input records = fill(buffer -> block(sliceNs -> Native.poll(handle, buffer, maxRecords, maxBytes, sliceNs), timeoutNs), events);
         isUnsettled = records != null;
         return records;
     }
 
     Input nextRound() {
-        byte[] buffer = buffer();
-        return step(keep(buffer, Native.nextRound(handle, buffer, maxPollBytes)), null);
+        return fill(buffer -> Native.nextRound(handle, buffer, maxPollBytes), null);
     }
 
-    private byte[] buffer() {
+    /** Makes a native call that responds in the reused buffer, or in a new array. The larger one is kept. */
+    private Input fill(UnaryOperator<byte[]> call, Consumer<Input> events) {
         byte[] kept = pollBuffer.get();
-        return kept == null ? NO_BUFFER : kept;
-    }
-
-    /** Returns {@code response}, and keeps it as the next buffer if it is larger. */
-    private byte[] keep(byte[] buffer, byte[] response) {
+        byte[] buffer = kept == null ? NO_BUFFER : kept;
+        byte[] response = call.apply(buffer);
         if (response != buffer) {
             // One huge record does not enlarge the buffer for good, and the share shrinks as consumers are added.
             byte[] larger = response.length > buffer.length ? response : buffer;
             pollBuffer = new WeakReference<>(larger.length / 2 <= Math.min(maxPollBytes, Memory.PROCESS.pollShareBytes()) ? larger : null);
         }
-        return response;
+        return step(response, events);
     }
 
     /** The application gets the first {@code delivered} records of the last poll. The next poll returns the others again. */
