@@ -103,7 +103,7 @@ def main() -> int:
     parser.add_argument("--harm", action="store_true", help="search for work that plain Kafka serves and the agent does not")
     parser.add_argument("--only", choices=(AGENT, WEIR, *AGENT_OPTIONS), help="compare only this broker with Kafka; the last two need --harm")
     parser.add_argument("--agent", type=lambda it: Path(it).absolute(), help="a weir-agent.jar to measure in place of this clone's")
-    parser.add_argument("--jobs", type=int, default=3, help="runs side by side")
+    parser.add_argument("--jobs", type=int, default=1, help="runs side by side; without --harm, they then distort each other's counts")
     parser.add_argument("--out", type=Path, default=brokers.ROOT / "target" / "overloaded-days", help="the directory of the results")
     parser.add_argument("--check", action="store_true", help="exit with 1 if a day misses a gate")
     parser.add_argument("--run", nargs=2, help=argparse.SUPPRESS)

@@ -50,6 +50,6 @@ STEPS = {
     "framework-memory": Step(10, "Spring Boot, Connect and Flink", "consumers.py unlimited", LIBRARIES, is_extra=True),
     "overload-steps": Step(10, "backlog readers at one, two and four times the sustainable rate", "overload.py --check --only steps", is_extra=True),
     # These two keep their runs in target/, so a second call resumes the first.
-    "overloaded-days": Step(45, "the agent under overload", "overloaded_days.py 1-40 --only agent --check", is_extra=True),
+    "overloaded-days": Step(70, "the agent under overload", "overloaded_days.py 1-40 --only agent --check", is_extra=True),
     "ordinary-days": Step(180, "random ordinary loads", "days.py 1-66 --check", is_extra=True),
 }

@@ -27,8 +27,8 @@ def test_the_gates(seed, changed, out_of_memory, misses):
 
 @pytest.mark.jvm
 @pytest.mark.parametrize("seeds", [
-    pytest.param(["9", "36"], id="two", marks=[pytest.mark.seconds(150), pytest.mark.timeout(1200)]),
-    pytest.param(["1-40"], id="forty", marks=[pytest.mark.full, pytest.mark.seconds(3000), pytest.mark.timeout(10_800)])])
+    pytest.param(["9", "36"], id="two", marks=[pytest.mark.seconds(280), pytest.mark.timeout(1200)]),
+    pytest.param(["1-40"], id="forty", marks=[pytest.mark.full, pytest.mark.seconds(5500), pytest.mark.timeout(10_800)])])
 @one_at_a_time
 def test_overload_costs_no_throughput(tmp_path, seeds):
     run("overloaded_days.py", *seeds, "--check", "--out", tmp_path)
