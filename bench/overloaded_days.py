@@ -11,6 +11,7 @@ import argparse
 import dataclasses
 import json
 import pprint
+import statistics
 import subprocess
 import sys
 from collections.abc import Iterable
@@ -49,9 +50,9 @@ def result(options: argparse.Namespace, day: plan.Day, kind: str) -> Any:
 def report(day: plan.Day, results: dict[str, Result]) -> bool:
     """Returns whether the day holds its gates."""
     print(f"\n{day}")
-    measure.print_table([["broker", "MB", *(it.topic for it in day.bystanders), *COUNTS, "OutOfMemoryErrors"], *(
-        [kind, it.load_bytes(day) // MB, *(it.acknowledged(other.topic) for other in day.bystanders), *map(it.total, COUNTS), it.out_of_memory]
-        for kind, it in results.items())])
+    measure.print_table([["broker", "MB", *(it.topic for it in day.bystanders), *COUNTS, "OutOfMemoryErrors", "CPU seconds"], *(
+        [kind, it.load_bytes(day) // MB, *(it.acknowledged(other.topic) for other in day.bystanders), *map(it.total, COUNTS), it.out_of_memory,
+         round(it.cpu_s, 1) or ""] for kind, it in results.items())])
     missed = [f"MISSED: {kind}: {reason}" for kind in (AGENT, WEIR) if kind in results
               for reason in verdict.misses(day, results[kind], results[PLAIN], results[QUEUED])]
     print("\n".join(missed) or "holds", flush=True)
@@ -72,14 +73,19 @@ def report_harm(day: plan.Day, results: dict[str, Service]) -> bool:
 
 
 def compare_throughput(days: list[plan.Day], results: Iterable[dict[str, Any]]) -> bool:
-    holding, ratios = 0, []
+    holding, ratios, cpu_ratios = 0, [], []
     for day, stored in zip(days, results, strict=True):
         runs = {kind: Result(**it) for kind, it in stored.items()}
         holding += report(day, runs)
         if AGENT in runs and (queued_bytes := runs[QUEUED].load_bytes(day)):
             ratios.append(runs[AGENT].load_bytes(day) / queued_bytes)
+        if AGENT in runs and runs[PLAIN].is_flawless():
+            cpu_ratios.append(runs[AGENT].cpu_s / runs[PLAIN].cpu_s)
     if ratios:
         figures.record("acknowledged bytes, agent / queued, lowest", min(ratios))
+    if cpu_ratios:
+        figures.record("CPU time, agent / kafka, median", statistics.median(cpu_ratios))
+        figures.record("CPU time, agent / kafka, highest", max(cpu_ratios))
     print(f"\nholds: {holding} of {len(days)} days")
     return holding == len(days)
 

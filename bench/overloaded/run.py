@@ -8,7 +8,7 @@ from overloaded.plan import Day
 from overloaded.rounds import MIB, SUBJECT
 from overloaded.senders import Sender, request_body, send_all
 from overloaded.verdict import AGENT, QUEUED, Result
-from weirtest import agent, batches, brokers, jvm, kit
+from weirtest import agent, batches, brokers, jvm, kit, measure
 from weirtest.cluster import JVM, KAFKA_3, WEIR, Cluster
 
 MAX_REQUEST_BYTES, WARM_UP_REQUESTS, LOG_LINES = 200 * MIB, 20, 100
@@ -30,16 +30,18 @@ def run(day: Day, kind: str, jar: Path) -> Result:
         test = kit.Test(None, scratch, {})
         with Cluster(test, [WEIR if kind == WEIR else JVM, JVM], KAFKA_3, properties=PROPERTIES, budget_mib=day.heap_mib, prepare=prepare,
                      controller_properties={"broker.session.timeout.ms": 120_000}) as cluster:
-            counts, subject = _spend(day, cluster), cluster[SUBJECT]
+            subject = cluster[SUBJECT]
+            began_cpu_s = measure.cpu_seconds(subject.pid)
+            counts = _spend(day, cluster)
             errors = subject.log.read_text(errors="replace").count("OutOfMemoryError")
-            status = ""
+            status, cpu_s = "", 0 if errors else measure.cpu_seconds(subject.pid) - began_cpu_s
             if kind == AGENT and not errors:
                 status = agent.run("status", subject.pid, copy=jar)
                 errors = int(agent.rows(status, "limited")[0]["failed_allocations"])
             if errors:
                 # Such a broker may have exited, which is part of the result.
                 subject.kill()
-            return Result(counts, errors, status + subject.tail(LOG_LINES))
+            return Result(counts, errors, status + subject.tail(LOG_LINES), cpu_s)
 
 
 def _spend(day: Day, cluster: Cluster) -> dict[str, dict[str, int]]:

@@ -18,6 +18,8 @@ class Result:
     counts: dict[str, dict[str, int]]
     out_of_memory: int = 0
     log: str = ""
+    # The broker's CPU time during the load, or 0 if it has run out of memory.
+    cpu_s: float = 0
 
     def acknowledged(self, topic: str) -> int:
         return self.counts[topic].get("acknowledged", 0)
@@ -27,6 +29,9 @@ class Result:
 
     def total(self, name: str) -> int:
         return sum(it.get(name, 0) for it in self.counts.values())
+
+    def is_flawless(self) -> bool:
+        return not self.out_of_memory and all(set(it) == {"acknowledged"} for it in self.counts.values())
 
 
 def misses(day: Day, ours: Result, plain: Result, queued: Result) -> list[str]:
