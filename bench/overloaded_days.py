@@ -79,8 +79,8 @@ def compare_throughput(days: list[plan.Day], results: Iterable[dict[str, Any]]) 
         holding += report(day, runs)
         if AGENT in runs and (queued_bytes := runs[QUEUED].load_bytes(day)):
             ratios.append(runs[AGENT].load_bytes(day) / queued_bytes)
-        if AGENT in runs and runs[PLAIN].is_flawless():
-            cpu_ratios.append(runs[AGENT].cpu_s / runs[PLAIN].cpu_s)
+        if AGENT in runs and (cpu_ratio := verdict.cpu_ratio(runs[AGENT], runs[PLAIN])):
+            cpu_ratios.append(cpu_ratio)
     if ratios:
         figures.record("acknowledged bytes, agent / queued, lowest", min(ratios))
     if cpu_ratios:

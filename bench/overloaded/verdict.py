@@ -18,7 +18,7 @@ class Result:
     counts: dict[str, dict[str, int]]
     out_of_memory: int = 0
     log: str = ""
-    # The broker's CPU time during the load, or 0 if it has run out of memory.
+    # The broker's CPU time during the load. It is 0 if that is unknown, because the broker may have exited.
     cpu_s: float = 0
 
     def acknowledged(self, topic: str) -> int:
@@ -30,8 +30,11 @@ class Result:
     def total(self, name: str) -> int:
         return sum(it.get(name, 0) for it in self.counts.values())
 
-    def is_flawless(self) -> bool:
-        return not self.out_of_memory and all(set(it) == {"acknowledged"} for it in self.counts.values())
+
+def cpu_ratio(ours: Result, plain: Result) -> float | None:
+    """None unless both times are known, and plain Kafka has acknowledged every attempt."""
+    is_comparable = ours.cpu_s and plain.cpu_s and all(set(it) == {"acknowledged"} for it in plain.counts.values())
+    return ours.cpu_s / plain.cpu_s if is_comparable else None
 
 
 def misses(day: Day, ours: Result, plain: Result, queued: Result) -> list[str]:

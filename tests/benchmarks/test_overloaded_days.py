@@ -25,6 +25,14 @@ def test_the_gates(seed, changed, out_of_memory, misses):
     assert len(verdict.misses(day, verdict.Result(ours, out_of_memory), verdict.Result(kafka), verdict.Result(kafka))) == misses
 
 
+@pytest.mark.parametrize(("our_cpu_s", "kafka_cpu_s", "kafka_failures", "ratio"), [
+    (6, 4, {}, 1.5), (0, 4, {}, None), (6, 0, {}, None), (6, 4, {"timeouts": 1}, None)])
+def test_cpu_time_is_compared_only_on_a_day_that_kafka_serves(our_cpu_s, kafka_cpu_s, kafka_failures, ratio):
+    verdict = load("overloaded.verdict")
+    kafka = verdict.Result({"small": {"acknowledged": 100, **kafka_failures}}, cpu_s=kafka_cpu_s)
+    assert verdict.cpu_ratio(verdict.Result({}, cpu_s=our_cpu_s), kafka) == ratio
+
+
 @pytest.mark.jvm
 @pytest.mark.parametrize("seeds", [
     pytest.param(["9", "36"], id="two", marks=[pytest.mark.seconds(280), pytest.mark.timeout(1200)]),
