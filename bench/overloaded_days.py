@@ -50,9 +50,9 @@ def result(options: argparse.Namespace, day: plan.Day, kind: str) -> Any:
 def report(day: plan.Day, results: dict[str, Result]) -> bool:
     """Returns whether the day holds its gates."""
     print(f"\n{day}")
-    measure.print_table([["broker", "MB", *(it.topic for it in day.bystanders), *COUNTS, "OutOfMemoryErrors", "CPU seconds"], *(
+    measure.print_table([["broker", "MB", *(it.topic for it in day.bystanders), *COUNTS, "OutOfMemoryErrors", "no gap", "CPU seconds"], *(
         [kind, it.load_bytes(day) // MB, *(it.acknowledged(other.topic) for other in day.bystanders), *map(it.total, COUNTS), it.out_of_memory,
-         round(it.cpu_s, 1) or ""] for kind, it in results.items())])
+         it.without_gap or "", round(it.cpu_s, 1) or ""] for kind, it in results.items())])
     missed = [f"MISSED: {kind}: {reason}" for kind in (AGENT, WEIR) if kind in results
               for reason in verdict.misses(day, results[kind], results[PLAIN], results[QUEUED])]
     print("\n".join(missed) or "holds", flush=True)

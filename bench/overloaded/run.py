@@ -7,7 +7,7 @@ from pathlib import Path
 from overloaded.plan import Day
 from overloaded.rounds import MIB, SUBJECT
 from overloaded.senders import Sender, request_body, send_all
-from overloaded.verdict import AGENT, QUEUED, Result
+from overloaded.verdict import AGENT, QUEUED, Result, had_room
 from weirtest import agent, batches, brokers, jvm, kit, measure
 from weirtest.cluster import JVM, KAFKA_3, WEIR, Cluster
 
@@ -24,24 +24,25 @@ def run(day: Day, kind: str, jar: Path) -> Result:
             # Kafka refuses to start if one request can exceed its pool.
             node.properties |= dict.fromkeys(("queued.max.request.bytes", "socket.request.max.bytes"), day.pool_bytes)
         if kind == AGENT:
-            node.java_options.append(f"-javaagent:{jar}=heap={day.pool_bytes}")
+            node.java_options += [f"-javaagent:{jar}=heap={day.pool_bytes}", f"-Xlog:gc:file={gc_log}"]
 
     with tempfile.TemporaryDirectory(prefix="weir-overloaded-") as scratch:
-        test = kit.Test(None, scratch, {})
+        test, gc_log = kit.Test(None, scratch, {}), Path(scratch, "gc.log")
         with Cluster(test, [WEIR if kind == WEIR else JVM, JVM], KAFKA_3, properties=PROPERTIES, budget_mib=day.heap_mib, prepare=prepare,
                      controller_properties={"broker.session.timeout.ms": 120_000}) as cluster:
             subject = cluster[SUBJECT]
             began_cpu_s = measure.cpu_seconds(subject.pid)
             counts = _spend(day, cluster)
             errors = subject.log.read_text(errors="replace").count("OutOfMemoryError")
-            status, cpu_s = "", 0 if errors else measure.cpu_seconds(subject.pid) - began_cpu_s
+            status, without_gap, cpu_s = "", 0, 0 if errors else measure.cpu_seconds(subject.pid) - began_cpu_s
             if kind == AGENT and not errors:
                 status = agent.run("status", subject.pid, copy=jar)
-                errors = int(agent.rows(status, "limited")[0]["failed_allocations"])
+                caught = int(agent.rows(status, "limited")[0]["failed_allocations"])
+                errors, without_gap = (0, caught) if had_room(day, gc_log.read_text()) else (caught, 0)
             if errors:
                 # Such a broker may have exited, which is part of the result.
                 subject.kill()
-            return Result(counts, errors, status + subject.tail(LOG_LINES), cpu_s)
+            return Result(counts, errors, status + subject.tail(LOG_LINES), cpu_s, without_gap)
 
 
 def _spend(day: Day, cluster: Cluster) -> dict[str, dict[str, int]]:

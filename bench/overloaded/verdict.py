@@ -1,8 +1,10 @@
 """Compares the results of an overloaded day with those on Kafka."""
 
+import re
 from dataclasses import dataclass, field
 
 from overloaded.plan import Day
+from overloaded.rounds import MIB
 
 PLAIN, QUEUED, AGENT = "kafka", "queued", "agent"
 # The agent's options in the search for harm.
@@ -13,13 +15,15 @@ SERVED = "served"
 
 @dataclass
 class Result:
-    """`counts` has the senders' counts by topic. `out_of_memory` includes the errors that the agent has caught."""
+    """`counts` has the senders' counts by topic. `out_of_memory` includes the errors that the agent has caught in a full heap."""
 
     counts: dict[str, dict[str, int]]
     out_of_memory: int = 0
     log: str = ""
     # The broker's CPU time during the load. It is 0 if that is unknown, because the broker may have exited.
     cpu_s: float = 0
+    # Allocations that the agent has caught in a heap with enough free bytes. Before Java 21, G1 cannot make a gap for a large array.
+    without_gap: int = 0
 
     def acknowledged(self, topic: str) -> int:
         return self.counts[topic].get("acknowledged", 0)
@@ -29,6 +33,12 @@ class Result:
 
     def total(self, name: str) -> int:
         return sum(it.get(name, 0) for it in self.counts.values())
+
+
+def had_room(day: Day, gc_log: str) -> bool:
+    """Whether the log has full collections, and each has left twice the day's largest request free."""
+    live_mib = [int(it) for it in re.findall(r"Pause Full .*->(\d+)M", gc_log)]
+    return bool(live_mib) and (day.heap_mib - max(live_mib)) * MIB >= 2 * max(it.size_bytes for it in day.load + day.bystanders)
 
 
 def cpu_ratio(ours: Result, plain: Result) -> float | None:

@@ -25,6 +25,14 @@ def test_the_gates(seed, changed, out_of_memory, misses):
     assert len(verdict.misses(day, verdict.Result(ours, out_of_memory), verdict.Result(kafka), verdict.Result(kafka))) == misses
 
 
+@pytest.mark.parametrize(("live_mib", "had_room"), [([60, 77], True), ([60, 90], False), ([], False)])
+def test_only_a_heap_with_room_excuses_a_failed_allocation(live_mib, had_room):
+    """The day has requests of 20 MB and a heap of 128 MiB."""
+    lines = ["GC(1) Pause Young (Normal) (G1 Evacuation Pause) 125M->120M(128M) 3.1ms",
+             *(f"GC(2) Pause Full (G1 Compaction Pause) 125M->{it}M(128M) 108.6ms" for it in live_mib)]
+    assert load("overloaded.verdict").had_room(load("overloaded.plan").generate(10), "\n".join(lines)) == had_room
+
+
 @pytest.mark.parametrize(("our_cpu_s", "kafka_cpu_s", "kafka_failures", "ratio"), [
     (6, 4, {}, 1.5), (0, 4, {}, None), (6, 0, {}, None), (6, 4, {"timeouts": 1}, None)])
 def test_cpu_time_is_compared_only_on_a_day_that_kafka_serves(our_cpu_s, kafka_cpu_s, kafka_failures, ratio):
