@@ -392,16 +392,17 @@ public final class Checks {
         List<Consumer<String, String>> own = new ArrayList<>();
         Deserializer<String> closing = (name, bytes) -> {
             if (CALLS.isEmpty()) {
-                called("close");
-                fails(IllegalStateException.class, () -> own.get(0).poll(SHORT));
+                called(fails(IllegalStateException.class, () -> own.get(0).poll(SHORT)).getMessage());
                 own.get(0).close();
+                called("closed");
             }
             return "";
         };
         own.add(new KafkaConsumer<>(PROPERTIES, new StringDeserializer(), closing));
         own.get(0).assign(List.of(partition));
         own.get(0).seek(partition, 0);
-        fails(IllegalStateException.class, () -> read(own.get(0), 1000));
+        called(fails(IllegalStateException.class, () -> read(own.get(0), 1000)).getMessage());
+        equal(CALLS, List.of("A deserializer must not poll its own consumer.", "closed", "This consumer has already been closed."));
         return "a deserializer that polls or closes its consumer causes an exception instead of wrong records";
     }
 
