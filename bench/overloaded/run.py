@@ -34,7 +34,8 @@ def run(day: Day, kind: str, jar: Path) -> Result:
             began_cpu_s = measure.cpu_seconds(subject.pid)
             counts = _spend(day, cluster)
             errors = subject.log.read_text(errors="replace").count("OutOfMemoryError")
-            status, without_gap, cpu_s = "", 0, 0 if errors else measure.cpu_seconds(subject.pid) - began_cpu_s
+            cpu_s = 0 if errors else measure.cpu_seconds(subject.pid) - began_cpu_s
+            status, without_gap = "", 0
             if kind == AGENT and not errors:
                 status = agent.run("status", subject.pid, copy=jar)
                 caught = int(agent.rows(status, "limited")[0]["failed_allocations"])
