@@ -20,6 +20,8 @@ JVM_OPTIONS = [
     "-Xms500m", "-Xmx1500m", "-XX:MetaspaceSize=250m", "-XX:TieredStopAtLevel=1", "-XX:ReservedCodeCacheSize=160m", "-XX:+UseSerialGC",
     "-XX:-UsePerfData", "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
     "--add-opens=java.base/java.lang=ALL-UNNAMED", "--add-opens=java.security.jgss/sun.security.krb5=ALL-UNNAMED",
+    # On two cores, CompletableFuture starts an unnamed thread for each task. Kafka's check for leaked threads allows only the common pool's.
+    "-Djava.util.concurrent.ForkJoinPool.common.parallelism=3",
 ]
 # The namespace of process ids ends the brokers together with their JVM.
 ISOLATED = ["setpriv", "--pdeathsig", "KILL", "unshare", *(["--map-root-user"] if os.getuid() else []),
