@@ -170,7 +170,11 @@ fn check_directory(root: &Path, dir: &Path, fetched: &[u8]) {
     let mut ends = Vec::new();
     for _ in 0..2 {
         let shared = Arc::new(LogShared::new(FileHandles::new(disk.clone(), 8), ProducerIdQuota::new(1000)));
-        let log = match Log::open(shared, Arc::clone(&log_dir), options.clone()) {
+        // The second start follows a crash, so it knows only what opening the log has stored.
+        let cleaned = log_dir.read_checkpoint(checkpoint::CLEANER_OFFSET_CHECKPOINT);
+        let options =
+            LogOptions { compacted: cleaned.contains_key(&options.topic_partition), ..options.clone() };
+        let log = match Log::open(shared, Arc::clone(&log_dir), options) {
             Ok(log) => log,
             Err(error) => panic!("a damaged directory does not open: {error}"),
         };

@@ -60,7 +60,9 @@ impl Loader<'_> {
             {
                 let next_base = segments.get(index + 1).map(|next| next.base_offset);
                 let found = was_compacted(segment, self.place(segment.base_offset), next_base);
-                self.compacted.set(found.map_err(|error| self.io("read", segment.base_offset, error))?);
+                if found.map_err(|error| self.io("read", segment.base_offset, error))? {
+                    self.treat_as_compacted();
+                }
             }
         }
         Ok(!self.is_contiguous())
@@ -75,9 +77,18 @@ impl Loader<'_> {
     ) -> Result<bool, StorageError> {
         if !self.allows_gap(segments, index)? && self.options.recovery_point < 0 {
             tracing::warn!(partition = %self.name(), "segments have a gap and no recovery point; treating the log as compacted");
-            self.compacted.set(true);
+            self.treat_as_compacted();
         }
         Ok(!self.is_contiguous())
+    }
+
+    /// Accepts offset gaps from now on. The decision is stored at once, because startup may destroy the reason for it: it
+    /// truncates the batch that confirmed a gap if that batch is torn, and it writes a recovery point where there was none.
+    fn treat_as_compacted(&self) {
+        self.compacted.set(true);
+        if let Err(error) = self.log_dir.checkpoint_as_compacted(self.name()) {
+            tracing::warn!(partition = %self.name(), %error, "cannot write a checkpoint");
+        }
     }
 }
 

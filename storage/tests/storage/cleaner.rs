@@ -496,3 +496,35 @@ fn a_moved_log_whose_only_gaps_are_between_segments_keeps_its_records() {
         manager.close(0, NOW).unwrap();
     }
 }
+
+#[test]
+fn a_once_compacted_log_keeps_its_records_after_a_crash_at_any_step_of_its_first_startup() {
+    let stored = |offset| Batch::new(1, 10, NOW).stored(offset, 0);
+    let mut torn = stored(6);
+    *torn.last_mut().unwrap() ^= 1;
+    let layouts = [
+        // Only the batch that recovery truncates shows that offset 5 is not corrupt.
+        vec![(0, [stored(0), stored(5), torn].concat())],
+        // Only the lack of a recovery point allows this gap.
+        vec![(0, stored(0)), (5, stored(5))],
+    ];
+    for (layout, segments) in layouts.iter().enumerate() {
+        for step in 0.. {
+            let home = Home::default();
+            segments.iter().for_each(|(base_offset, bytes)| home.write_segment(*base_offset, bytes));
+            let start = |disk| {
+                let dirs = [home.root.path().to_path_buf()];
+                let manager = LogManager::lock(&disk, &dirs, &LogManagerConfig::default())?;
+                let claim = |_: &TopicPartition| Claim::Open { config: Arc::default(), topic_id: None };
+                manager.load(&claim, NOW, &|_, _| {}).map(|_| manager)
+            };
+            home.faults.crash_at(step, 0);
+            drop(start(Disk::with_hook(Arc::new(home.faults.clone()))));
+            let records = read_all(&start(Disk::new()).unwrap().logs()[0], 0).unwrap();
+            assert!(records == [stored(0), stored(5)].concat(), "layout {layout}, step {step}");
+            if !home.faults.has_crashed() {
+                break;
+            }
+        }
+    }
+}

@@ -1,7 +1,7 @@
 //! Reads and writes the offset checkpoints of a log directory. `dir/checkpoint.rs` has their format.
 
 use super::LogDir;
-use crate::dir::checkpoint::{self, LOG_START_OFFSET_CHECKPOINT, OffsetMap};
+use crate::dir::checkpoint::{self, CLEANER_OFFSET_CHECKPOINT, LOG_START_OFFSET_CHECKPOINT, OffsetMap};
 use crate::error::{IoContext, StorageError};
 use crate::topic_partition::TopicPartition;
 
@@ -56,6 +56,18 @@ impl LogDir {
         let Some(entry) = offsets.get_mut(partition).filter(|entry| **entry > offset) else { return Ok(()) };
         *entry = offset;
         self.write_checkpoint(name, offsets.iter().map(|(name, offset)| (name, *offset)))
+    }
+
+    /// Gives a partition an entry in the cleaner checkpoint, durably, so that the next startup accepts its offset gaps.
+    pub(crate) fn checkpoint_as_compacted(&self, partition: &TopicPartition) -> Result<(), StorageError> {
+        let _turn = self.checkpointing.lock();
+        let path = self.path.join(CLEANER_OFFSET_CHECKPOINT);
+        let mut offsets = match checkpoint::read_offsets(&self.disk, &path) {
+            Err(StorageError::CorruptFile { .. }) => OffsetMap::new(),
+            other => other?,
+        };
+        offsets.entry(partition.clone()).or_insert(0);
+        self.write_checkpoint(CLEANER_OFFSET_CHECKPOINT, offsets.iter().map(|(name, offset)| (name, *offset)))
     }
 
     pub(super) fn read_log_starts(&mut self) {

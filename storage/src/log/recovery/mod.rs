@@ -24,7 +24,6 @@ use std::sync::atomic::{AtomicBool, AtomicI64};
 
 use self::summarized::Origin;
 use crate::counters::count;
-use crate::dir::backlog::RecoveryBacklog;
 use crate::dir::log_dir::LogDir;
 use crate::dir::summary::LogSummary;
 use crate::error::StorageError;
@@ -82,7 +81,7 @@ impl Log {
             is_tiered,
             high_watermark: high_watermark.unwrap_or(i64::MAX),
             segment_account: &segment_account,
-            backlog: log_dir.recovery_backlog(),
+            log_dir: &log_dir,
             compacted: Cell::new(options.compacted || options.config.compact),
             unverified_gap: Cell::new(None),
             epochs_fault: OnceCell::new(),
@@ -203,7 +202,7 @@ pub(crate) struct Loader<'a> {
     is_replicated: bool,
     high_watermark: i64,
     segment_account: &'a Arc<SegmentAccount>,
-    backlog: &'a RecoveryBacklog,
+    pub(super) log_dir: &'a LogDir,
 }
 
 impl<'a> Loader<'a> {

@@ -37,7 +37,8 @@ impl Loader<'_> {
     ) -> Result<(i64, IndexBuilder), StorageError> {
         let mut end = (segments.get(flushed).map_or(0, |segment| segment.base_offset), IndexBuilder::new());
         let mut index = flushed;
-        let mut pending = self.backlog.add_segments(segments.len().saturating_sub(flushed));
+        let mut pending =
+            self.log_dir.recovery_backlog().add_segments(segments.len().saturating_sub(flushed));
         while let Some(segment) = segments.get(index).cloned() {
             let is_first = index == flushed;
             let broken = !is_first
