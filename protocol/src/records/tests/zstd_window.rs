@@ -77,8 +77,13 @@ fn a_false_content_size_is_corruption() {
         // A raw block of three bytes, then an empty last block.
         let body =
             [&[0x28, 0xb5, 0x2f, 0xfd, 0x80, 0x88][..], &declared.to_le_bytes(), b"\x18\0\0abc\x01\0\0"];
-        let wrong = BatchError::Decompress { codec: Codec::Zstd, detail: "content size mismatch" };
-        let expected = if declared == 3 { Ok(b"abc".to_vec()) } else { Err(wrong) };
+        let corrupt = |detail| Err(BatchError::Decompress { codec: Codec::Zstd, detail });
+        // The library notices too few bytes at the frame's end, and weir notices too many at once.
+        let expected = match declared {
+            2 => corrupt("content size mismatch"),
+            3 => Ok(b"abc".to_vec()),
+            _ => corrupt("Data corruption detected"),
+        };
         assert_eq!(decompress(Codec::Zstd, &body.concat(), 200 << 10), expected);
     }
 }
