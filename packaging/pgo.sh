@@ -36,6 +36,6 @@ build_with_profile() {
   "$profdata" merge --sparse --output "$work/weir.profdata" "$work/weir.profraw"
   (cd "$root" && CARGO_ENCODED_RUSTFLAGS=$flags-Cprofile-use=$work/weir.profdata "${build[@]}" "${options[@]}")
   # The compiler silently ignores a profile whose symbols differ from its own.
-  "$profdata" show --all-functions "$work/weir.profdata" | grep -o '_ZN[0-9]*weir[^:]*' >"$work/profiled.txt"
+  "$profdata" show --all-functions "$work/weir.profdata" | grep -o '_R[[:alnum:]_]*weir[^:]*' >"$work/profiled.txt"
   nm "$work/$triple/$directory/weir" | grep -Ff "$work/profiled.txt" >/dev/null || die "the profile matches no function of weir"
 }

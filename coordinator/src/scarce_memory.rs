@@ -25,7 +25,7 @@ impl ScarceMemory {
 
 impl GroupMemory for ScarceMemory {
     fn reserve(&self, _: usize, _: Growth) -> Result<(), usize> {
-        self.grants.fetch_update(Relaxed, Relaxed, |it| it.checked_sub(1)).map(drop)
+        self.grants.try_update(Relaxed, Relaxed, |it| it.checked_sub(1)).map(drop)
     }
 }
 

@@ -88,7 +88,7 @@ impl Queue {
 
     /// Takes one permit if it is free, and keeps it until [`Queue::release`]. Neither takes a lock while nobody waits.
     pub fn try_keep(&self) -> bool {
-        self.returned.permits.fetch_update(SeqCst, SeqCst, |count| count.checked_sub(1)).is_ok()
+        self.returned.permits.try_update(SeqCst, SeqCst, |count| count.checked_sub(1)).is_ok()
             || self.try_acquire(1).map(Permit::forget).is_some()
     }
 

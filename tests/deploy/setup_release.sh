@@ -33,6 +33,9 @@ if ! done_with cross-zig "$root/packaging/requirements-cross.txt"; then
   again "$dir/cross-zig/bin/pip" -q --disable-pip-version-check install -r "$root/packaging/requirements-cross.txt"
   mark_done cross-zig "$root/packaging/requirements-cross.txt"
 fi
+# Debian's compiler may be older than the workspace's rust-version.
+printf '#!/bin/sh\nexec %q "$@" --ignore-rust-version\n' "$dir/cross-zig/bin/cargo-zigbuild" >"$dir/cross-rust/cargo-zigbuild"
+chmod +x "$dir/cross-rust/cargo-zigbuild"
 
 if [ ! -d "$dir/glibc-2.17/x86_64-conda-linux-gnu" ]; then
   again micromamba create -y -q -p "$dir/glibc-2.17" --override-channels -c conda-forge sysroot_linux-64=2.17

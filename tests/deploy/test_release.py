@@ -142,7 +142,7 @@ def test_existing_files_become_an_rpm_a_jar_a_wheel_and_a_chart(test):
     check(all((in_jar / it).exists() for it in ("weir/hook/asm/ClassReader.class", "META-INF/LICENSE-ASM.txt")), "the jar lacks ASM")
     equal([str(path.relative_to(in_jar)) for path in in_jar.rglob("*.so")], [f"weir/jni/Linux-{ARCHES[HOST][1]}/libweir_java.so"], "the libraries")
     needed = newest_glibc(test.run("readelf", "--version-info", in_wheel / "weir/_native.abi3.so"))
-    contains(wheel.name, f"weir-{VERSION}-cp310-abi3-", f"manylinux_2_{needed}_{HOST}")
+    contains(wheel.name, f"weir-{VERSION}-cp314-abi3-", f"manylinux_2_{needed}_{HOST}")
     check_wheel(test, wheel)
     with tarfile.open(chart) as opened:
         check({"weir/Chart.yaml", "weir/values.yaml", "weir/templates"} <= set(opened.getnames()), opened.getnames())
@@ -203,7 +203,7 @@ def test_a_build_that_needs_a_newer_glibc_is_refused(test, function, message):
 def release(module_scratch):
     if named := os.environ.get("WEIR_RELEASE"):
         return Path(named).resolve()
-    tools = TOOLS | {"PATH": f"{INTEROP}/cross-zig/bin:{TOOLS['PATH']}", "RUSTC": str(INTEROP / "cross-rust/rustc")}
+    tools = TOOLS | {"PATH": f"{INTEROP}/cross-rust:{INTEROP}/cross-zig/bin:{TOOLS['PATH']}", "RUSTC": str(INTEROP / "cross-rust/rustc")}
     subprocess.run([BUILD, "--out", module_scratch], env=os.environ | tools, stdin=subprocess.DEVNULL, check=True, timeout=4 * 3600)
     return module_scratch
 
@@ -214,7 +214,7 @@ def unpack(test, release, arch):
 
 
 def wheel_of(release, arch):
-    return release / f"weir-{VERSION}-cp310-abi3-manylinux2014_{arch}.manylinux_2_17_{arch}.whl"
+    return release / f"weir-{VERSION}-cp314-abi3-manylinux2014_{arch}.manylinux_2_17_{arch}.whl"
 
 
 @whole_release

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.jvm
 SOURCES = Path(__file__).parent / "clients"
 JARS = Path(INTEROP) / "java/clients"
 AS_IN_KAFKA = "produce,records,longPolls,deserializers,failingOnce,noEarlyCommit,lazyPositions,interruptedClose,callbacks,listenerFailure,threads,metrics"
-ALL = AS_IN_KAFKA + ",clusterListener,limits,closingDeserializer,lateFailures,errors,panic"
+ALL = AS_IN_KAFKA + ",clusterListener,limits,closingDeserializer,lateFailures,fullHeap,errors,panic"
 BROKER = {"num.partitions": 2, "auto.create.topics.enable": "true", "group.initial.rebalance.delay.ms": 0}
 REFUSAL = "org.apache.kafka.common.config.ConfigException: buffer.memory is set, but weir's consumer cannot be used: "
 

@@ -37,8 +37,8 @@ pub(crate) const RUST_TESTS: &[Prerequisite] = &[
 
 pub(crate) const PROCESS_TESTS: &[Prerequisite] = &[
     need(
-        "Python 3.11 or later",
-        "python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))'",
+        "Python 3.14 or later",
+        "python3 -c 'import sys; sys.exit(sys.version_info < (3, 14))'",
         "put it on the PATH as python3, or run only the Rust tests with --rust",
     ),
     need(

@@ -79,7 +79,7 @@ pub(super) async fn before_revocation(shared: &Arc<Shared>) {
 }
 
 pub(super) async fn periodically(shared: &Arc<Shared>) -> Infallible {
-    let Some(interval) = shared.settings.auto_commit_interval else { return std::future::pending().await };
+    let Some(interval) = shared.settings.auto_commit_interval else { std::future::pending().await };
     loop {
         sleep(interval.max(MIN_INTERVAL)).await;
         if let Err(error) = in_background(shared, Kind::Periodic).await {

@@ -162,7 +162,7 @@ impl Buffer {
 impl Drop for Buffer {
     fn drop(&mut self) {
         let capacity = self.capacity();
-        let recycled = Some(std::mem::take(&mut self.bytes)).filter(|_| capacity <= self.memory.full_bytes);
+        let recycled = (capacity <= self.memory.full_bytes).then_some(std::mem::take(&mut self.bytes));
         let cost = capacity + BATCH_OVERHEAD_BYTES;
         let mut ledger = self.memory.ledger.lock();
         ledger.usage.batch_bytes -= cost;

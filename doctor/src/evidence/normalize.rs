@@ -115,7 +115,7 @@ pub(super) fn quantity(text: &str) -> Option<(u64, &str)> {
     let rest = &text[all.len()..];
     // Reject a number with a leftover fraction, so that `1.5` and `1,5` are not read as 1.
     let is_whole = !pattern!(r"^[.,]\d").is_match(rest);
-    Some((whole.checked_mul(unit)?.checked_add(fraction)?, rest)).filter(|_| is_whole)
+    is_whole.then_some((whole.checked_mul(unit)?.checked_add(fraction)?, rest))
 }
 
 /// Converts a sentence of Eclipse MAT's leak suspects to a row of a class histogram, and that histogram's total.

@@ -315,7 +315,7 @@ pub(crate) fn shrink_plan(model: &Model<'_>, plan: &JvmPlan) -> Vec<Reduction> {
     let freed = saved(ThreadRole::Network, size).saturating_add(saved(ThreadRole::RequestHandler, size));
     add(
         Some(size),
-        limit_requests(model, size, facts.largest_request()).frees(Some(freed).filter(|_| size < now)),
+        limit_requests(model, size, facts.largest_request()).frees((size < now).then_some(freed)),
     );
     reductions.retain(|it| it.remedy.frees_bytes.is_some());
     reductions.sort_by_key(|it| std::cmp::Reverse(it.remedy.frees_bytes));

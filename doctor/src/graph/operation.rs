@@ -84,7 +84,7 @@ fn outermost_variable(graph: &Graph<'_>, tree: &Tree<'_>, value: u32, label: u32
         graph.roots.iter().filter(|[_, object, label]| path.contains(object) && is_variable(*label));
     let own = graph.failed.locals.iter().filter(|(_, object)| path.contains(object));
     if let Some((depth, _)) = own.clone().max() {
-        return Some((graph.failed.serial?, *depth)).filter(|_| variables.count() <= own.count());
+        return (variables.count() <= own.count()).then_some((graph.failed.serial?, *depth));
     }
     // A root has the method of its variable, but not its thread.
     let methods: BTreeSet<_> = variables.map(|[.., label]| *label).collect();

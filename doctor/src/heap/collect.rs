@@ -289,6 +289,6 @@ impl Objects {
 
     /// The object ids in a Java array, without its null elements.
     pub(crate) fn elements(&self, object: &Object) -> impl Iterator<Item = u64> {
-        self.bytes(object).chunks_exact(8).map(number)
+        self.bytes(object).as_chunks().0.iter().copied().map(u64::from_be_bytes)
     }
 }

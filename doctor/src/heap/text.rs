@@ -95,11 +95,8 @@ impl Texts {
 /// byte order.
 pub(crate) fn decode(kind: FieldType, bytes: &[u8], coder: Option<i64>) -> String {
     let pairs = |little: bool| -> Vec<u16> {
-        let pair = |two: &[u8]| {
-            let two: [u8; 2] = two.try_into().unwrap_or_default();
-            if little { u16::from_le_bytes(two) } else { u16::from_be_bytes(two) }
-        };
-        bytes.chunks_exact(2).map(pair).collect()
+        let pair = if little { u16::from_le_bytes } else { u16::from_be_bytes };
+        bytes.as_chunks().0.iter().copied().map(pair).collect()
     };
     let text = match (kind, coder) {
         // The values of a char array are numbers, which a dump has in big-endian order.

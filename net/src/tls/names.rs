@@ -79,7 +79,7 @@ fn attribute(attribute: Value<'_>) -> Option<(&[u8], Value<'_>)> {
 fn is_same_attribute(a: Value<'_>, b: Value<'_>, in_doubt: bool) -> bool {
     fn words(text: &[u8]) -> impl Iterator<Item = u8> {
         let words = text.split(|byte| *byte == b' ').filter(|word| !word.is_empty());
-        words.flat_map(|word| word.iter().map(u8::to_ascii_lowercase).chain([b' ']))
+        words.flat_map(|word| word.iter().map(u8::to_ascii_lowercase).chain(*b" "))
     }
     let (Some((kind, a)), Some((other_kind, b))) = (attribute(a), attribute(b)) else { return in_doubt };
     let is_text = matches!(kind, [0x55, 0x04, 3 | 6..=11] | UID_OID | DC_OID)

@@ -38,7 +38,8 @@ pub(crate) fn attempt<T>(lookup: impl FnOnce() -> T) -> Option<T> {
         }
     }
     let _restore = Restore(STATE.replace(State::On));
-    Some(lookup()).filter(|_| STATE.get() == State::On)
+    let found = lookup();
+    (STATE.get() == State::On).then_some(found)
 }
 
 pub(crate) fn is_on() -> bool {

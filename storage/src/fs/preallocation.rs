@@ -48,7 +48,7 @@ impl RoomQuota {
 
     fn take(&self, bytes: u64) -> bool {
         let fits = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= self.limit_bytes);
-        self.used_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok()
+        self.used_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok()
     }
 }
 

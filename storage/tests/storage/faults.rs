@@ -367,7 +367,7 @@ fn sealed(home: &Home) -> Vec<(i64, u64)> {
 /// Parses an offset index into pairs of relative offset and file position.
 fn entries(bytes: &[u8]) -> Vec<(u32, u32)> {
     let number = |bytes: &[u8]| u32::from_be_bytes(bytes.try_into().unwrap());
-    bytes.chunks_exact(8).map(|entry| (number(&entry[..4]), number(&entry[4..]))).collect()
+    bytes.as_chunks::<8>().0.iter().map(|entry| (number(&entry[..4]), number(&entry[4..]))).collect()
 }
 
 #[test]

@@ -444,6 +444,32 @@ public final class Checks {
         return "an Error and an exception late in a long poll lose and repeat no record";
     }
 
+    /** It reads a large record while the heap has no room for the array that the native library copies it into. */
+    static String fullHeap() throws Exception {
+        TopicPartition partition = new TopicPartition(topic + ".large", 0);
+        try (KafkaProducer<String, String> producer = new KafkaProducer<>(PROPERTIES, new StringSerializer(), new StringSerializer())) {
+            for (int size : new int[] {1, 1_000_000}) {
+                producer.send(new ProducerRecord<>(partition.topic(), 0, null, "x".repeat(size))).get();
+            }
+        }
+        try (Consumer<String, String> consumer = open("max.poll.records", 1)) {
+            consumer.assign(List.of(partition));
+            read(consumer, 1);
+            List<byte[]> ballast = new ArrayList<>(1024);
+            fails(OutOfMemoryError.class, () -> {
+                while (true) {
+                    ballast.add(new byte[128 << 10]);
+                }
+            });
+            ballast.subList(0, 4).clear();
+            OutOfMemoryError error = fails(OutOfMemoryError.class, () -> read(consumer, 1));
+            ballast.clear();
+            equal(error.getStackTrace()[0].getClassName(), "weir.jni.Native");
+            equal(read(consumer, 1).get(0).offset(), 1L);
+        }
+        return "a poll that does not fit in the heap throws the JVM's error, and loses no record";
+    }
+
     static String errors() {
         try (Consumer<String, String> consumer = open("value.deserializer", RunsOutOfHeap.class)) {
             consumer.assign(List.of(first));
@@ -806,10 +832,10 @@ public final class Checks {
         }
     }
 
-    private static <T extends RuntimeException> T fails(Class<T> type, Runnable call) {
+    private static <T extends Throwable> T fails(Class<T> type, Runnable call) {
         try {
             call.run();
-        } catch (RuntimeException e) {
+        } catch (RuntimeException | Error e) {
             if (type.isInstance(e)) {
                 return type.cast(e);
             }

@@ -6,9 +6,10 @@
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
-use tikv_jemalloc_ctl::{Access, AsName};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
+
+use super::controls::empty_cache;
 
 const CHECK_EVERY: Duration = Duration::from_secs(3);
 /// The workers that stay free for requests meanwhile.
@@ -76,12 +77,4 @@ async fn empty_on_workers(count: usize) -> bool {
     // A worker publishes its busy time when it sleeps again.
     tokio::time::sleep(GATHER_TIMEOUT).await;
     has_reached_all
-}
-
-/// Disabling this thread's cache empties it.
-fn empty_cache() {
-    let enabled = "thread.tcache.enabled\0".name();
-    if matches!(enabled.read(), Ok(true)) {
-        let _ = enabled.write(false).and_then(|()| enabled.write(true));
-    }
 }

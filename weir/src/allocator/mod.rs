@@ -3,13 +3,14 @@
 use std::ffi::CStr;
 use std::path::Path;
 
-use tikv_jemalloc_ctl::{Access, AsName, arenas};
+use tikv_jemalloc_ctl::arenas;
 #[cfg(not(debug_assertions))]
 pub(crate) use tikv_jemallocator::Jemalloc;
 
 #[cfg(debug_assertions)]
 pub(crate) use self::counted::Jemalloc;
 
+mod controls;
 #[cfg(debug_assertions)]
 mod counted;
 #[cfg(feature = "broker")]
@@ -29,15 +30,15 @@ const OPTIONS: &CStr = if HAS_LARGE_PAGES {
     // Use one jemalloc arena and small slabs, because each arena keeps a slab for every size class, and a slab has up to
     // seven pages by default.
     c"background_thread:true,max_background_threads:2,dirty_decay_ms:1000,muzzy_decay_ms:0,\
-    narenas:1,tcache_nslots_small_max:20,tcache_max:4096,slab_sizes:1-16384:1"
+    narenas:1,tcache_ncached_max:1-4096:20,tcache_max:4096,slab_sizes:1-16384:1"
 } else {
     c"background_thread:true,max_background_threads:2,dirty_decay_ms:1000,muzzy_decay_ms:0,\
-    narenas:4,tcache_nslots_small_max:20,tcache_max:4096"
+    narenas:4,tcache_ncached_max:1-4096:20,tcache_max:4096"
 };
 /// jemalloc has no background threads on macOS, and warns if it is asked for them.
 #[cfg(not(target_os = "linux"))]
 const OPTIONS: &CStr =
-    c"dirty_decay_ms:1000,muzzy_decay_ms:0,narenas:4,tcache_nslots_small_max:20,tcache_max:4096";
+    c"dirty_decay_ms:1000,muzzy_decay_ms:0,narenas:4,tcache_ncached_max:1-4096:20,tcache_max:4096";
 
 /// jemalloc's `malloc_conf`, under tikv-jemallocator's prefix. As a symbol, it holds however the binary is built.
 // SAFETY: jemalloc declares the symbol as a weak `const char *`. This is a thin pointer to a static, NUL-terminated string.
@@ -69,12 +70,12 @@ pub(crate) fn spread_over_arenas(count: usize) -> impl Fn() + Send + Sync {
 
     // jemalloc itself assigns threads only to the arenas of its options.
     let automatic = tikv_jemalloc_ctl::opt::narenas::read().unwrap_or(1);
-    let created = (automatic as usize..count).filter_map(|_| "arenas.create\0".name().read().ok());
+    let created = (automatic as usize..count).filter_map(|_| controls::create_arena().ok());
     let (all, next): (Vec<u32>, _) = ((0..automatic).chain(created).collect(), AtomicUsize::new(0));
     move || {
         if all.len() > automatic as usize {
             // After a failure, the thread keeps the arena that it has.
-            let _ = "thread.arena\0".name().write(all[next.fetch_add(1, Ordering::Relaxed) % all.len()]);
+            let _ = controls::enter_arena(all[next.fetch_add(1, Ordering::Relaxed) % all.len()]);
         }
     }
 }
@@ -84,14 +85,14 @@ pub(crate) fn spread_over_arenas(count: usize) -> impl Fn() + Send + Sync {
 /// memory in use.
 pub(crate) fn return_memory_immediately() {
     // If the option cannot be set, memory is only returned later, which is no reason to fail.
-    let _ = "arenas.dirty_decay_ms\0".name().write(0_isize);
+    let _ = controls::set_decay_ms(None, 0);
     set_decay_ms(0);
 }
 
 /// Returns the allocator's free pages to the kernel now, and reports the bytes that stay resident without being allocated.
 pub(crate) fn purge() -> u64 {
     // Setting a jemalloc arena's decay time to 0 makes it return its free pages to the kernel at once.
-    if let Ok(decay_ms) = "arenas.dirty_decay_ms\0".name().read() {
+    if let Ok(decay_ms) = controls::decay_ms(None) {
         set_decay_ms(0);
         set_decay_ms(decay_ms);
     }
@@ -109,7 +110,7 @@ fn set_decay_ms(decay_ms: isize) {
     for arena in 0..arenas::narenas::read().unwrap_or(0) {
         // Unused jemalloc arenas cannot be configured yet. They take their decay time from `arenas.dirty_decay_ms` when
         // first used.
-        let _ = format!("arena.{arena}.dirty_decay_ms\0").name().write(decay_ms);
+        let _ = controls::set_decay_ms(Some(arena), decay_ms);
     }
 }
 
@@ -132,7 +133,7 @@ mod tests {
         let enter = spread_over_arenas(9);
         let arena = |_| -> u32 {
             enter();
-            "thread.arena\0".name().read().unwrap()
+            controls::enter_arena(0).unwrap()
         };
         let used: std::collections::BTreeSet<u32> = (0..30).map(arena).collect();
         assert_eq!(used.len(), 9);
@@ -142,9 +143,12 @@ mod tests {
     #[test]
     fn arenas_that_are_in_use_and_those_to_come_keep_nothing() {
         return_memory_immediately();
-        for name in ["arenas.dirty_decay_ms\0", "arena.0.dirty_decay_ms\0"] {
-            let kept: isize = name.name().read().unwrap();
-            assert_eq!(kept, 0, "{name}");
-        }
+        assert_eq!([None, Some(0)].map(controls::decay_ms), [Ok(0), Ok(0)]);
+    }
+
+    /// jemalloc silently ignores the options that it has removed.
+    #[test]
+    fn thread_caches_are_small() {
+        assert_eq!([8, 512, 4096, 5120].map(controls::max_cached), [20, 20, 20, 0].map(Ok));
     }
 }

@@ -2,11 +2,13 @@
 
 use std::sync::{Arc, LazyLock};
 
-use jni::JNIEnv;
+use jni::EnvUnowned;
 use jni::objects::{JByteArray, JClass};
 use jni::sys::{jboolean, jint, jlong};
 use parking_lot::Mutex;
 use weir_bridge::{Allocator, Consumer, Options, Prefetch, Process, Result, parse_size};
+
+use crate::calls;
 
 /// The number of copies of a poll's records on the Java heap: the array that Java reads them from, and the deserialized
 /// records.
@@ -35,38 +37,38 @@ pub(crate) fn open(mut options: Options) -> Result<Consumer> {
     Ok(consumer)
 }
 
-fn text(env: &JNIEnv<'_>, bytes: &JByteArray<'_>) -> Option<String> {
-    String::from_utf8(env.convert_byte_array(bytes).ok()?).ok()
+fn text(env: EnvUnowned<'_>, bytes: &JByteArray<'_>) -> Option<String> {
+    calls::enter(env, |env| String::from_utf8(env.convert_byte_array(bytes).ok()?).ok())
 }
 
 /// Parses a size such as `32MiB` into bytes. Returns -1 if it is invalid.
 #[expect(unsafe_code, reason = "the JVM finds it by this name")]
 #[unsafe(no_mangle)]
 extern "system" fn Java_weir_jni_Native_parseSize(
-    env: JNIEnv<'_>,
+    env: EnvUnowned<'_>,
     _: JClass<'_>,
     size: JByteArray<'_>,
 ) -> jlong {
-    text(&env, &size).and_then(|size| parse_size(&size)).map_or(-1, |bytes| bytes as jlong)
+    text(env, &size).and_then(|size| parse_size(&size)).map_or(-1, |bytes| bytes as jlong)
 }
 
 /// Sets the memory limit for consumers that are created later, and returns whether the size is valid.
 #[expect(unsafe_code, reason = "the JVM finds it by this name")]
 #[unsafe(no_mangle)]
 extern "system" fn Java_weir_jni_Native_limitMemory(
-    env: JNIEnv<'_>,
+    env: EnvUnowned<'_>,
     _: JClass<'_>,
     size: JByteArray<'_>,
 ) -> jboolean {
-    let Some(Ok(process)) = text(&env, &size).map(|size| Process::with_limit(&size)) else { return 0 };
+    let Some(Ok(process)) = text(env, &size).map(|size| Process::with_limit(&size)) else { return false };
     *PROCESS.lock() = Arc::new(process);
-    1
+    true
 }
 
 /// Returns one metric of the memory limit, selected by its index in the order of Java's `MemoryMXBean`.
 #[expect(unsafe_code, reason = "the JVM finds it by this name")]
 #[unsafe(no_mangle)]
-extern "system" fn Java_weir_jni_Native_memory(_: JNIEnv<'_>, _: JClass<'_>, index: jint) -> jlong {
+extern "system" fn Java_weir_jni_Native_memory(_: EnvUnowned<'_>, _: JClass<'_>, index: jint) -> jlong {
     let it = PROCESS.lock().metrics();
     let gauges = [it.limit_bytes, it.used_bytes, it.peak_bytes, it.consumers, it.waiters];
     gauges.get(index as usize).map_or(0, |value| *value as jlong)

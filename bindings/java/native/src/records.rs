@@ -3,12 +3,12 @@
 //! is copied whole and is followed by the position of each record's fields in it. Before the runs come a flag for a further
 //! round, and the partitions whose position has advanced past offsets without a record.
 
-use jni::JNIEnv;
+use jni::Env;
 use jni::objects::JByteArray;
 use weir_bridge::{Consumer, Error, Kind, Record, Result, Step, TimestampType};
 
-use crate::responses;
 use crate::wire::Writer;
+use crate::{calls, responses};
 
 /// Small pieces and the records' positions are collected in a staging buffer of this size, because each copy into the Java array is a JNI call.
 const STAGE_BYTES: usize = 32 << 10;
@@ -31,7 +31,7 @@ const MAX_ARRAY_BYTES: usize = i32::MAX as usize - 8;
 /// Copies `records` into `buffer` or a larger array, and returns that array. If the Java heap is full, it
 /// returns null with a pending `OutOfMemoryError`.
 pub(crate) fn copy<'a>(
-    env: &JNIEnv<'a>,
+    env: &Env<'a>,
     buffer: JByteArray<'a>,
     consumer: &Consumer,
     records: &[Record],
@@ -101,15 +101,15 @@ pub(crate) fn payload_bytes(record: &Record) -> usize {
 }
 
 fn fill<'a>(
-    env: &JNIEnv<'a>,
+    env: &Env<'a>,
     mut array: JByteArray<'a>,
     size_bytes: usize,
     stage: Writer,
     pieces: &[Piece<'_>],
 ) -> jni::errors::Result<JByteArray<'a>> {
-    if (env.get_array_length(&array)? as usize) < size_bytes {
+    if array.len(env)? < size_bytes {
         let spare_bytes = (size_bytes / 4).min(1 << 20);
-        array = env.new_byte_array((size_bytes + spare_bytes).min(MAX_ARRAY_BYTES) as i32)?;
+        array = calls::new_array(env, (size_bytes + spare_bytes).min(MAX_ARRAY_BYTES))?;
     }
     let mut out = ArrayWriter { env, array: &array, at: 0, stage };
     for &Piece { records, bytes, begins_run } in pieces {
@@ -140,7 +140,7 @@ fn fill<'a>(
 }
 
 struct ArrayWriter<'a, 'local> {
-    env: &'a JNIEnv<'local>,
+    env: &'a Env<'local>,
     array: &'a JByteArray<'local>,
     at: usize,
     stage: Writer,
@@ -153,7 +153,7 @@ impl ArrayWriter<'_, '_> {
             return self.put(bytes);
         }
         self.flush()?;
-        self.env.set_byte_array_region(self.array, self.at as i32, signed(bytes))?;
+        calls::write(self.env, self.array, self.at, bytes)?;
         self.at += bytes.len();
         Ok(())
     }
@@ -165,15 +165,9 @@ impl ArrayWriter<'_, '_> {
 
     #[cold]
     fn flush(&mut self) -> jni::errors::Result<()> {
-        self.env.set_byte_array_region(self.array, self.at as i32, signed(self.stage.as_bytes()))?;
+        calls::write(self.env, self.array, self.at, self.stage.as_bytes())?;
         self.at += self.stage.as_bytes().len();
         self.stage.clear();
         Ok(())
     }
-}
-
-#[expect(unsafe_code, reason = "Java's bytes are signed")]
-fn signed(bytes: &[u8]) -> &[i8] {
-    // SAFETY: u8 and i8 have the same size and alignment, and every value of one is valid for the other.
-    unsafe { std::slice::from_raw_parts(bytes.as_ptr().cast(), bytes.len()) }
 }
