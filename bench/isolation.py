@@ -33,7 +33,7 @@ def misses(ours: Figures, kafka: Figures) -> list[str]:
     return [name for name, holds in held.items() if not holds]
 
 
-def under_faults(kind: str, options: argparse.Namespace) -> Generator[tuple[str, Site, Bystanders], None, None]:
+def under_faults(kind: str, options: argparse.Namespace) -> Generator[tuple[str, Site, Bystanders]]:
     """Yields while each fault lasts. The cluster and the clients have recovered before the next one begins."""
     with contextlib.ExitStack() as stack:
         test = kit.Test(None, stack.enter_context(tempfile.TemporaryDirectory(prefix="weir-isolation-")), {})

@@ -40,7 +40,7 @@ class Verdict(enum.Enum):
         return "holds" if self is Verdict.HOLDS else self.name
 
     @staticmethod
-    def of(holds: bool) -> "Verdict":
+    def of(holds: bool) -> Verdict:
         return Verdict.HOLDS if holds else Verdict.MISSED
 
 
@@ -73,7 +73,7 @@ class Ratio(NamedTuple):
     turns: int
 
     @staticmethod
-    def of(ratios: Sequence[float]) -> "Ratio":
+    def of(ratios: Sequence[float]) -> Ratio:
         ordered, rank = sorted(ratios), _rank(len(ratios))
         low, high = (ordered[rank - 1], ordered[-rank]) if rank else (0, math.inf)
         return Ratio(statistics.median(ordered), low, high, len(ordered))

@@ -19,7 +19,7 @@ class Selection:
     methods: str = ".*"
 
     @staticmethod
-    def parse(text: str) -> "Selection":
+    def parse(text: str) -> Selection:
         """Reads `[RELEASE:]CLASS[#METHOD_PATTERN]`. The class needs its package only if its name is ambiguous."""
         qualified, _, methods = text.partition("#")
         release, _, name = qualified.rpartition(":")
@@ -32,10 +32,10 @@ class Selection:
             raise releases.UsageError(f"{name} must name one integration class of Kafka {release}, but it names {', '.join(found) or 'none'}")
         return Selection(release, found[0], methods or ".*")
 
-    def only(self, methods: set[str]) -> "Selection":
+    def only(self, methods: set[str]) -> Selection:
         return self if WHOLE_CLASS in methods else dataclasses.replace(self, methods="|".join(map(re.escape, sorted(methods))))
 
-    def without(self, methods: set[str]) -> "Selection":
+    def without(self, methods: set[str]) -> Selection:
         return dataclasses.replace(self, methods=f"(?!(?:{'|'.join(map(re.escape, sorted(methods)))})$)(?:{self.methods})")
 
 

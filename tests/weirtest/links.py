@@ -69,7 +69,7 @@ class Router:
             node.prefix = ["nsenter", f"--net={self.nodes[node.id].path}", *self.prefix]
         os.environ["no_proxy"] = "*"
 
-    def delay(self, hosts: Iterable["Host"], round_trip_ms: int) -> None:
+    def delay(self, hosts: Iterable[Host], round_trip_ms: int) -> None:
         """Puts these hosts behind a shared link of 1 Gbit/s with this round trip. Call it only once.
 
         Not every kernel has netem, and a process that holds packets causes retransmissions whenever it waits for a CPU. So the link has a

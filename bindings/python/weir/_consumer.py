@@ -3,7 +3,7 @@
 import struct
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Literal, Self, overload
 
 import confluent_kafka
 from confluent_kafka import OFFSET_END, OFFSET_INVALID, KafkaError, KafkaException, TopicPartition
@@ -18,8 +18,7 @@ from weir._types import Cluster, Key, exception
 if TYPE_CHECKING:
     from confluent_kafka.admin import ClusterMetadata
 
-_Self = TypeVar("_Self", bound="Consumer")
-_AnyMessage: TypeAlias = Message | confluent_kafka.Message
+type _AnyMessage = Message | confluent_kafka.Message
 _RebalanceCallback = Callable[[Any, list[TopicPartition]], object]
 _MAX_MESSAGES = 1_000_000
 
@@ -186,7 +185,7 @@ class Consumer:
                 raise
             raise exception(KafkaError._TRANSPORT, "Failed to get metadata", failed.args[0].str()) from None
 
-    def list_topics(self, topic: str | None = None, timeout: float | None = -1) -> "ClusterMetadata":
+    def list_topics(self, topic: str | None = None, timeout: float | None = -1) -> "ClusterMetadata":  # noqa: UP037 - inspect.signature would evaluate it.
         """The brokers, and one topic or all."""
         from confluent_kafka.admin import BrokerMetadata, ClusterMetadata, PartitionMetadata, TopicMetadata
 
@@ -223,7 +222,7 @@ class Consumer:
         """Commits the stored offsets if `enable.auto.commit` is set, and leaves the group. `on_revoke` runs in this call."""
         self.__session.close(self)
 
-    def __enter__(self: _Self) -> _Self:  # noqa: PYI019 - Python 3.10 has no typing.Self.
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -249,7 +248,7 @@ def _given_positions(message: _AnyMessage | None, offsets: list[TopicPartition] 
         return None if offsets is None else _positions(offsets)
     if offsets is not None:
         raise ValueError("message and offsets are mutually exclusive")
-    if not isinstance(message, _AnyMessage):
+    if not isinstance(message, Message | confluent_kafka.Message):
         raise TypeError("expected confluent_kafka.cimpl.Message")
     topic, partition, offset, error = message.topic(), message.partition(), message.offset(), message.error()
     if error is not None or topic is None or partition is None or offset is None:
@@ -261,9 +260,6 @@ def _error(code: int) -> KafkaError | None:
     return KafkaError(code) if code else None
 
 
-_T = TypeVar("_T")
-
-
-def _filled(metadata: _T, **attributes: object) -> _T:
+def _filled[T](metadata: T, **attributes: object) -> T:
     vars(metadata).update(attributes)
     return metadata

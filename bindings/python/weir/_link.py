@@ -7,7 +7,7 @@ import time
 import weakref
 from collections import deque
 from collections.abc import Callable
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from confluent_kafka import KafkaError, KafkaException
 
@@ -20,8 +20,7 @@ SLICE_SECONDS = 0.1
 CLOSED = "Consumer closed"
 
 _LOGIN_PAUSE_SECONDS = 0.5
-_T = TypeVar("_T")
-_LINKS: "weakref.WeakSet[Link]" = weakref.WeakSet()
+_LINKS: weakref.WeakSet[Link] = weakref.WeakSet()
 
 
 def _nothing() -> None:
@@ -67,16 +66,16 @@ class Link:
         _threads.pause(waiting_since, SLICE_SECONDS)
         return self.native.wait(request, 0)
 
-    def wait(self, request: _native.Request[_T]) -> _T:
+    def wait[T](self, request: _native.Request[T]) -> T:
         began = time.monotonic()
         while True:
             is_done, value = self.wait_briefly(request, began)
             if is_done:
-                return cast(_T, value)
+                return cast(T, value)
             if value is not None:
                 self.queue(value)
 
-    def look_up(self, start: Callable[[float], _native.Request[_T]], seconds: float) -> _T:
+    def look_up[T](self, start: Callable[[float], _native.Request[T]], seconds: float) -> T:
         """As in librdkafka, a refused login does not end a lookup before its timeout. Negative `seconds` mean no limit."""
         deadline = time.monotonic() + seconds if seconds >= 0 else math.inf
         while True:

@@ -1,5 +1,5 @@
 from types import GenericAlias
-from typing import Any, Generic, TypeAlias, TypeVar, final
+from typing import Any, final
 
 from confluent_kafka import KafkaError
 
@@ -8,8 +8,7 @@ from weir._types import Cluster, Event, Failure, Key, PartitionState, Position
 __all__ = ["Consumer", "Message", "Request", "__version__"]
 __version__: str
 
-_T = TypeVar("_T")
-_Headers: TypeAlias = list[tuple[str, bytes | None]]
+type _Headers = list[tuple[str, bytes | None]]
 
 @final
 class Message:
@@ -49,7 +48,7 @@ class Message:
     def __hash__(self) -> int: ...
 
 @final
-class Request(Generic[_T]):
+class Request[T]:
     """Runs in the background from its creation."""
 
     def __class_getitem__(cls, key: Any) -> GenericAlias: ...

@@ -323,7 +323,7 @@ class Session:
             raise raised[0]
 
 
-def _repeat(method: "weakref.WeakMethod[Callable[[], None]]", seconds: float, stopped: _threads.Flag) -> None:
+def _repeat(method: weakref.WeakMethod[Callable[[], None]], seconds: float, stopped: _threads.Flag) -> None:
     while not stopped.wait(seconds) and (call := method()):
         call()
         del call

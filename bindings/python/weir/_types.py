@@ -57,7 +57,7 @@ class Failure(NamedTuple):
     def exception(self) -> KafkaException:
         return KafkaException(self.error())
 
-    def of_commit(self) -> "Failure":
+    def of_commit(self) -> Failure:
         """A commit that times out has waited for the coordinator."""
         return self._replace(kind="NoCoordinator") if self.kind == "Timeout" else self
 
