@@ -1,7 +1,7 @@
 # See docs/guide/containers.md.
 ARG KAFKA_IMAGE=apache/kafka:4.4.0
 
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 # The profile-guided build trains weir with Kafka's Java clients. PGO=false makes the optimized build, in less than half of the time.
 ARG PGO=true
 RUN [ "$PGO" = false ] || { apt-get update && apt-get install --yes --no-install-recommends default-jdk-headless maven \
@@ -11,7 +11,7 @@ COPY . .
 RUN if [ "$PGO" = false ]; then cargo build --release --locked --package weir && strip target/release/weir; \
     else bash packaging/build.sh --native --pgo --only tarball && mkdir -p target/release && strip -o target/release/weir target/pgo/*/release/weir; fi
 
-FROM maven:3.9-eclipse-temurin-17 AS agent
+FROM maven:3.10-eclipse-temurin-25 AS agent
 COPY agent /agent
 RUN mvn --quiet --batch-mode --file /agent package
 

@@ -116,7 +116,7 @@ static void burst(void) {
         epoll_ctl(ep, EPOLL_CTL_ADD, all[i].fd, &e);
     }
     double began = now(), end = began + seconds, *answer_at = calloc((size_t)connections, sizeof *answer_at);
-    int open = connections, answered = 0, sent_whole = 0, cut_holding = 0, cut_sending = 0, cut_waiting = 0;
+    int open = connections, answered = 0, cut_holding = 0, cut_sending = 0, cut_waiting = 0;
     double first_full_at = 0;
     uint64_t sent = 0, good = 0, bad = 0;
     int errors[256] = {0};
@@ -207,7 +207,6 @@ static void burst(void) {
                     else if (hold_ms && c->part >= parts - 1) cut_holding++;
                     else cut_sending++;
                 }
-                sent_whole += c->part == parts;
                 close(c->fd);
                 c->fd = -1, open--;
             } else if (quiet) {

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds host.jar, or the file that the argument names, from java/, for Java 8 and newer. Needs the jars that tests/setup.sh fetches.
-# Use JDK 17: CI rebuilds the jar with it and compares the classes, and other compilers write other bytes.
+# Use JDK 25: CI rebuilds the jar with it and compares the classes, and other compilers write other bytes.
 # The jar also holds its sources, uncompressed, so that a test can tell whether it is current.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)

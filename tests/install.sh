@@ -36,6 +36,14 @@ debian() {
     || { cat "$dir/apt.log" >&2; die "apt-get failed"; }
 }
 
+# jdk RELEASE: installs a JDK beside the default one, unless the machine has that release.
+jdk() {
+  ! grep -qsE "^JAVA_VERSION=\"$1\\b" /usr/lib/jvm/*/release || return 0
+  [ ! -x "$dir/jdk$1/bin/javac" ] || return 0
+  command -v micromamba >/dev/null || die "micromamba is missing, which installs JDK $1: see https://mamba.readthedocs.io"
+  again micromamba create --quiet --yes --prefix "$dir/jdk$1" --override-channels --channel conda-forge "openjdk=$1"
+}
+
 # Installs MIT's KDC. The tests start their own, so a policy keeps the packages from starting the system's.
 kerberos_server() (
   policy=/usr/sbin/policy-rc.d

@@ -4,7 +4,7 @@
 #
 # Idempotent: what is there already is left alone. Everything lands under target/interop (WEIR_INTEROP_DIR
 # chooses another place) except Debian packages, which are installed only when what is in them is missing.
-# Needs Go (the version in tests/interop/go/go.mod), and root for Debian packages.
+# Needs the tool chains that CONTRIBUTING.md lists, and root for Debian packages.
 # With --java, it omits the clients in JavaScript, Go and C.
 set -euo pipefail
 
@@ -12,8 +12,8 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 here=$root/tests/interop
 source "$root/tests/install.sh"
 
-# --- Debian packages: tool chains, kcat, the C headers of librdkafka ---------------------------------------
-debian default-jdk-headless javac maven mvn python3-venv python3 nodejs node npm npm gcc gcc kcat kcat curl curl \
+# --- Debian packages: kcat, the C headers of librdkafka ----------------------------------------------------
+debian kcat kcat curl curl \
   librdkafka-dev /usr/include/librdkafka/rdkafka.h iproute2 ss nbdkit nbdkit libnbd-bin nbdfuse fuse3 fusermount3 util-linux-extra fincore \
   strace strace
 # promtool checks the doctor's alert rules. It is unpacked, because installing its package would start a Prometheus server.
@@ -32,6 +32,8 @@ fi
 for tool in java javac mvn python3 node npm gcc kcat; do
   command -v "$tool" >/dev/null || die "$tool is missing"
 done
+# Kafka 3 and Hadoop 3.3 do not support the default JDK.
+jdk 17
 
 # --- Apache Kafka: broker, tools, Connect, Streams ---------------------------------------------------------
 dep() { printf '<dependency><groupId>%s</groupId><artifactId>%s</artifactId><version>%s</version></dependency>\n' "$@"; }
@@ -76,11 +78,11 @@ release connect 3.9.2 connect-runtime connect-file
 # Our small Java mains, compiled once for each release against its own classes.
 for version in 4.4.0 3.9.2; do
   home=$dir/kafka-$version
-  if ! done_with "java-$version" "$here"/java/*.java; then
+  if ! done_with "drivers-$version" "$here"/java/*.java; then
     say "compiling the Java drivers for $version"
     rm -rf "$home/classes"; mkdir -p "$home/classes"
-    javac -J-XX:TieredStopAtLevel=1 -nowarn -Xlint:none -proc:none -d "$home/classes" -cp "$home/libs/*" "$here"/java/*.java
-    mark_done "java-$version" "$here"/java/*.java
+    javac -J-XX:TieredStopAtLevel=1 --release 17 -nowarn -Xlint:none -proc:none -d "$home/classes" -cp "$home/libs/*" "$here"/java/*.java
+    mark_done "drivers-$version" "$here"/java/*.java
   fi
 done
 

@@ -26,16 +26,17 @@ jobs:
       command: ${{ matrix.command }}
   build:
     runs-on: ubuntu-latest
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     timeout-minutes: 240
     steps:
       - uses: actions/checkout@v4
       - name: Check that the tag names the workspace's version
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - uses: ./.github/actions/toolchains
       - name: Install the tools
         run: |
           tests/install/setup.sh
-          apt-get update && apt-get install -y --no-install-recommends binutils-aarch64-linux-gnu default-jdk-headless maven
+          apt-get update && apt-get install -y --no-install-recommends binutils-aarch64-linux-gnu
           target/interop/wheel-tools/bin/pip install -r packaging/requirements-cross.txt
           rustup target add aarch64-unknown-linux-gnu
           rustup component add llvm-tools

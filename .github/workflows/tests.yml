@@ -12,7 +12,7 @@ jobs:
   run:
     runs-on: ubuntu-latest
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The tests mount file systems and create namespaces, and they need an init process that reaps what they kill.
       options: --privileged --init
     timeout-minutes: 360
@@ -21,10 +21,7 @@ jobs:
         with:
           # The compatibility checks need the commits of the releases.
           fetch-depth: 0
-      - uses: actions/setup-go@v5
-        with:
-          go-version-file: tests/interop/go/go.mod
-          cache: false
+      - uses: ./.github/actions/toolchains
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

@@ -1,11 +1,10 @@
 #!/usr/bin/env bash
 # Builds and lints the agent, and compiles its tests. The last line of the output is the directory of the build.
-# --full also installs JDK 11 and 21, and Kafka 2.8. The other JDKs come from tests/doctor/setup.sh.
+# --full also installs JDK 11 and 21, and Kafka 2.8. The other JDKs come from tests/setup.sh and tests/doctor/setup.sh.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 source "$root/tests/install.sh"
 
-debian default-jdk-headless javac maven mvn
 home=$dir/agent
 
 # fetch NAME: what tests/agent/NAME/pom.xml lists, into NAME/libs.
@@ -18,10 +17,8 @@ fetch() {
 }
 
 if [ "${1-}" = --full ]; then
-  for version in 11 21; do
-    [ -x "$dir/jdk$version/bin/javac" ] \
-      || again micromamba create --quiet --yes --prefix "$dir/jdk$version" --override-channels --channel conda-forge "openjdk=$version"
-  done
+  jdk 11
+  jdk 21
   fetch kafka-2.8.2
 fi
 

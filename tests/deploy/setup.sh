@@ -5,7 +5,7 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 source "$root/tests/install.sh"
 
 debian podman podman buildah buildah crun crun netavark /usr/lib/podman/netavark aardvark-dns /usr/lib/podman/aardvark-dns \
-  iptables iptables iproute2 ip binutils strip mmdebstrap mmdebstrap maven mvn
+  iptables iptables iproute2 ip binutils strip mmdebstrap mmdebstrap
 mkdir -p "$dir/podman"
 
 # The rest takes a minute, during which other set-up scripts may run.

@@ -23,6 +23,6 @@ inputs=("$root"/tests/deploy/provider/*.java)
 if ! done_with providers-own "${inputs[@]}" || [ ! -d "$home/classes" ]; then
   say "compiling the test config provider"
   rm -rf "$home/classes"
-  javac -J-XX:TieredStopAtLevel=1 -proc:none -Xlint:all,-path -Werror -d "$home/classes" -cp "$dir/kafka-3.9.2/libs/*" "${inputs[@]}"
+  javac -J-XX:TieredStopAtLevel=1 --release 17 -proc:none -Xlint:all,-path -Werror -d "$home/classes" -cp "$dir/kafka-3.9.2/libs/*" "${inputs[@]}"
   mark_done providers-own "${inputs[@]}"
 fi

@@ -4,7 +4,6 @@ set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 source "$root/tests/install.sh"
 
-debian default-jdk-headless javac maven mvn
 [ -x "$dir/compose/bin/docker-compose" ] \
   || again micromamba create --quiet --yes --prefix "$dir/compose" --override-channels --channel conda-forge docker-compose=5.5.1
 

@@ -20,7 +20,7 @@ def test_the_committed_jar_equals_a_rebuilt_one(test):
     committed, rebuilt = entries(ROOT / "jvm/host.jar"), entries(test.scratch / "host.jar")
     classes = [name for name, _ in rebuilt if name.endswith(".class")]
     check("weir/host/Main.class" in classes, classes)
-    equal(sorted({name for name, _ in committed ^ rebuilt}), [], "entries that differ (run jvm/build-jar.sh with JDK 17)")
+    equal(sorted({name for name, _ in committed ^ rebuilt}), [], "entries that differ (run jvm/build-jar.sh with JDK 25)")
     test.prove(f"all {len(classes)} classes and the other entries are equal, byte for byte")
 
 

@@ -6,7 +6,7 @@ source "$root/tests/install.sh"
 home=$dir/pipelines
 source "$root/tests/maven.sh"
 
-debian default-jdk-headless javac maven mvn postgresql /usr/lib/postgresql
+debian postgresql /usr/lib/postgresql
 fetch mirror-maker -DexcludeTransitive org.apache.kafka:connect-mirror{,-client}:3.9.2
 fetch debezium -DincludeScope=runtime io.debezium:debezium-connector-postgres:2.7.4.Final
 fetch flink-sink -DincludeScope=runtime org.apache.flink:flink-{clients,connector-base}:2.2.1 org.apache.flink:flink-connector-kafka:5.0.0-2.2 \

@@ -5,7 +5,6 @@ set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 source "$root/tests/install.sh"
 
-debian default-jdk-headless javac maven mvn
 home=$dir/java
 mkdir -p "$home"
 

@@ -24,7 +24,7 @@ if ! done_with java-adapters "${inputs[@]}" || [ ! -d "$classes" ]; then
   for class in kafka.api.PlaintextConsumer{,Assign,Assignors,Commit,Fetch,Poll,Subscription}Test integration.kafka.api.PlaintextConsumerCallbackTest; do
     sed "s/@NAME@/${class##*.}/; s/@BASE@/$class/" "$sources/Adapter.java.in" > "$classes/${class##*.}.java"
   done
-  javac -J-XX:TieredStopAtLevel=1 -J-XX:+UseSerialGC -nowarn -proc:none -d "$classes" -cp "$home/kafka-tests/libs/*:$dir/kafka-3.9.2/libs/*" \
+  javac -J-XX:TieredStopAtLevel=1 --release 17 -J-XX:+UseSerialGC -nowarn -proc:none -d "$classes" -cp "$home/kafka-tests/libs/*:$dir/kafka-3.9.2/libs/*" \
     "$sources/KafkaTests.java" "$classes"/*.java
   mark_done java-adapters "${inputs[@]}"
 fi

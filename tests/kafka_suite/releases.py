@@ -80,7 +80,7 @@ def shim(release: str) -> Path:
     with open(agent.with_suffix(".lock"), "w") as lock, tempfile.TemporaryDirectory() as classes:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not agent.exists():
-            options = ["-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC", "-proc:none", "-nowarn", "-cp", classpath, "-d", classes]
+            options = ["-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC", "--release", "17", "-proc:none", "-nowarn", "-cp", classpath, "-d", classes]
             if subprocess.run(["javac", *options, *sources], check=False).returncode:
                 raise UsageError(f"the shim does not compile against Kafka {release}")
             with zipfile.ZipFile(agent.with_suffix(".new"), "w") as jar:

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from kafka_suite import expectations, releases
 from kafka_suite.results import WHOLE_CLASS, Result, Selection, Store
+from weirtest.brokers import java_for
 from weirtest.jvm import metadata_home
 
 # Most code runs only a few times, so the optimizing compiler and the verifier would cost more than they save.
@@ -96,7 +97,7 @@ class Runner:
             }
             # Mockito cannot attach its own agent in the namespace.
             agents = [releases.shim(release), *(jar for jar in releases.jars(release) if jar.name.startswith("byte-buddy-agent"))]
-            command = [*ISOLATED, "java", *JVM_OPTIONS, *(f"-javaagent:{agent}" for agent in agents), *self.java_options,
+            command = [*ISOLATED, java_for(release), *JVM_OPTIONS, *(f"-javaagent:{agent}" for agent in agents), *self.java_options,
                        *(f"-D{name}={value}" for name, value in properties.items()),
                        "-cp", ":".join(map(str, releases.jars(release))), "weir.suite.Main"]
             with subprocess.Popen(command, cwd=scratch, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as jvm:

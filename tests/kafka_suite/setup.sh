@@ -7,7 +7,7 @@ source "$root/tests/install.sh"
 home=$dir/kafka-suite
 source "$root/tests/maven.sh"
 
-debian default-jdk-headless javac maven mvn iproute2 ip openssl openssl
+debian iproute2 ip openssl openssl
 kerberos_server
 
 # The test jars do not declare their dependencies.

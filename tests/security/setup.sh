@@ -13,7 +13,7 @@ out=$dir/sasl
 mkdir -p "$out"
 if ! done_with sasl-java "$here"/java/SaslLogins.java || [ ! -e "$out/SaslLogins.class" ]; then
   say "compiling the Java SASL driver"
-  javac -J-XX:TieredStopAtLevel=1 -nowarn -proc:none -d "$out" -cp "$dir/kafka-3.9.2/libs/*" "$here"/java/SaslLogins.java
+  javac -J-XX:TieredStopAtLevel=1 --release 17 -nowarn -proc:none -d "$out" -cp "$dir/kafka-3.9.2/libs/*" "$here"/java/SaslLogins.java
   mark_done sasl-java "$here"/java/SaslLogins.java
 fi
 if ! done_with sasl-go "$here"/go/* || [ ! -x "$out/logins" ]; then

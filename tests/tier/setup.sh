@@ -46,7 +46,7 @@ inputs=("$root"/tests/tier/plugin/*.java "$root/bench/incident/StockClients.java
 if ! done_with tier-plugin "${inputs[@]}" || [ ! -d "$home/plugin" ]; then
   say "compiling the test plug-ins"
   rm -rf "$home/plugin"
-  javac -proc:none -Xlint:all,-path -Werror -d "$home/plugin/classes" -cp "$dir/kafka-3.9.2/libs/*:$home/hdfs/libs/*" "${inputs[@]}"
+  javac --release 17 -proc:none -Xlint:all,-path -Werror -d "$home/plugin/classes" -cp "$dir/kafka-3.9.2/libs/*:$home/hdfs/libs/*" "${inputs[@]}"
   cp "$home"/hdfs/libs/{hadoop-client-api,hadoop-client-runtime,commons-logging}-*.jar "$home/plugin"
   mark_done tier-plugin "${inputs[@]}"
 fi
@@ -59,8 +59,7 @@ if [ ! -x "$home/minio/bin/minio" ]; then
   quietly MinIO micromamba create -y -q -p "$home/minio" --override-channels -c conda-forge minio-server=2025.01.20
 fi
 
-# Later versions need Node 22.
-echo '{"private": true, "dependencies": {"azurite": "3.35.0"}}' > "$home/azurite/package.json"
+echo '{"private": true, "dependencies": {"azurite": "3.38.0"}}' > "$home/azurite/package.json"
 if ! done_with tier-azurite "$home/azurite/package.json" || [ ! -d "$home/azurite/node_modules" ]; then
   quietly Azurite npm install --prefix "$home/azurite" --ignore-scripts --silent --no-audit --no-fund --no-package-lock
   mark_done tier-azurite "$home/azurite/package.json"

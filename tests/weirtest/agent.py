@@ -5,7 +5,7 @@ import re
 import subprocess
 from pathlib import Path
 
-from weirtest.brokers import INTEROP, ROOT
+from weirtest.brokers import ROOT, installed_java
 from weirtest.kit import WAIT, Skipped, check
 
 QUICK = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
@@ -23,10 +23,8 @@ def flag(options: str = "") -> str:
 
 
 def java(release: int) -> Path:
-    installed = [it.parent for it in Path("/usr/lib/jvm").glob("*/release") if re.search(rf'JAVA_VERSION="{release}\b', it.read_text())]
-    for home in [INTEROP / f"jdk{release}", *installed]:
-        if (home / "bin/javac").exists():
-            return home / "bin/java"
+    if found := installed_java(release):
+        return found
     raise Skipped(f"JDK {release} is missing: run tests/doctor/setup.sh and tests/agent/setup.sh --full")
 
 

@@ -7,6 +7,7 @@ import fcntl
 import functools
 import os
 import random
+import re
 import resource
 import shutil
 import signal
@@ -94,9 +95,27 @@ def descriptors(wanted):
     return hard
 
 
+def installed_java(release):
+    """The `java` of a JDK of this release, or None."""
+    homes = [it.parent for it in Path("/usr/lib/jvm").glob("*/release") if re.search(rf'JAVA_VERSION="{release}\b', it.read_text())]
+    return next((home / "bin/java" for home in [INTEROP / f"jdk{release}", *homes] if (home / "bin/javac").exists()), None)
+
+
+def java_17():
+    """For Kafka 3 and Hadoop 3.3, which do not support Java 25."""
+    if java := installed_java(17):
+        return str(java)
+    raise SystemExit("JDK 17 is missing: run tests/setup.sh")
+
+
+def java_for(version):
+    """The `java` that a release of Kafka runs on."""
+    return java_17() if version < "4" else "java"
+
+
 def class_archive(version):
     """Where jvm.archive puts the class-data archive of a release. It is valid for one JVM and one set of jars."""
-    inputs = [Path(shutil.which("java")).resolve(), INTEROP / f"kafka-{version}" / "libs"]
+    inputs = [Path(shutil.which(java_for(version))).resolve(), INTEROP / f"kafka-{version}" / "libs"]
     return CACHE / f"{version}-{zlib.crc32(repr([(it, it.stat().st_mtime) for it in inputs]).encode()):08x}.jsa"
 
 
@@ -106,7 +125,7 @@ def java_command(version, heap="256m", extra=(), part="kafka"):
     # A caller that changes the class path loses the archive, which the JVM must not report in the program's output.
     archived = part == "kafka" and class_archive(version).exists()
     sharing = [f"-XX:SharedArchiveFile={class_archive(version)}", "-Xlog:disable"] if archived else []
-    return ["java", f"-Xmx{heap}", *QUICK, *sharing, *extra,
+    return [java_for(version), f"-Xmx{heap}", *QUICK, *sharing, *extra,
             f"-Dlog4j2.configurationFile={JAVA / 'log4j2.properties'}",
             f"-Dlog4j.configuration=file:{JAVA / 'log4j.properties'}",
             "-cp", f"{home / 'libs'}/*:{home / 'classes'}"]
@@ -201,7 +220,7 @@ class Broker:
                 if done.returncode != 0:
                     raise SystemExit(f"format of {kind} failed:\n{done.stdout}{done.stderr}")
             home = INTEROP / f"kafka-{version}"
-            command = ["java", f"-Xmx{heap}", *(JVM_TUNED if is_tuned else [f"-Xms{heap}", *JVM_PERFORMANCE]), *java_options,
+            command = [java_for(version), f"-Xmx{heap}", *(JVM_TUNED if is_tuned else [f"-Xms{heap}", *JVM_PERFORMANCE]), *java_options,
                        f"-Dlog4j2.configurationFile={JAVA / 'log4j2.properties'}",
                        f"-Dlog4j.configuration=file:{JAVA / 'log4j.properties'}",
                        "-cp", f"{home / 'libs'}/*", "kafka.Kafka", str(file)]

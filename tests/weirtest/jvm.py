@@ -57,7 +57,7 @@ def wait_gone(pids):
 
 def command(version, heap, options=None):
     """`java` for one release, up to the main class."""
-    return ["java", f"-Xmx{heap}", f"-Xms{heap}", *(options or quick(version)),
+    return [brokers.java_for(version), f"-Xmx{heap}", f"-Xms{heap}", *(options or quick(version)),
             f"-Dlog4j2.configurationFile={brokers.JAVA / 'log4j2.properties'}", f"-Dlog4j.configuration=file:{brokers.JAVA / 'log4j.properties'}",
             "-cp", f"{libs(version)}/*"]
 

@@ -17,7 +17,7 @@ import urllib.request
 import xml.etree.ElementTree as ET
 from pathlib import Path
 
-from weirtest.brokers import DIE_WITH_PARENT, INTEROP, free_port
+from weirtest.brokers import DIE_WITH_PARENT, INTEROP, free_port, java_17
 from weirtest.kit import check, wait_until
 
 HOME = INTEROP / "tier"
@@ -209,7 +209,7 @@ class Hdfs(Store):
 
     def java(self, main, *arguments):
         libs = HOME / "hdfs" / "libs"
-        return self.launch(libs, ["java", "-Xmx384m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "--add-opens", "java.base/java.lang=ALL-UNNAMED",
+        return self.launch(libs, [java_17(), "-Xmx384m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "--add-opens", "java.base/java.lang=ALL-UNNAMED",
                                   *self.java_options, "-cp", f".:{libs}/*", f"org.apache.hadoop.hdfs.{main}", *self.options, *arguments])
 
     def properties(self):

@@ -7,6 +7,8 @@ import java.nio.file.Path;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import javassist.CtMethod;
+import javassist.Modifier;
 
 /** Replaces Kafka's MiniKdc, which takes seconds to start in every test, with one KDC of MIT for the whole JVM. */
 public final class Kerberos implements Extension {
@@ -38,6 +40,9 @@ public final class Kerberos implements Extension {
         Agent.edit("org.apache.kafka.security.minikdc.MiniKdc", type -> {
             type.getMethod("start", "()V").setBody("Kerberos.start();");
             type.getMethod("createPrincipal", "(Ljava/io/File;Ljava/util/List;)V").setBody("Kerberos.writeKeytab($1, $2);");
+            // Only those two call the private methods, which the JVM cannot verify without ApacheDS.
+            for (CtMethod method : type.getDeclaredMethods())
+                if (Modifier.isPrivate(method.getModifiers())) type.removeMethod(method);
         });
     }
 
