@@ -101,7 +101,8 @@ def through_plugin(directory: Path, limits: Limits, with_sharing: bool) -> list[
         hdfs = stores.Hdfs(directory / "hdfs")
         running.callback(hdfs.stop)
         settings = {**QUICK, **INTERVALS, **FOR_KAFKA, **plugins.on_hdfs(hdfs), "remote.log.cache.bytes": 512 * MIB}
-        brokers = {kind: Broker(kind, directory / f"plugin-{kind}", settings, heap="3g", budget="64MiB") for kind in (KAFKA, "weir")}
+        brokers = {kind: Broker(kind, directory / f"plugin-{kind}", settings, heap="3g", budget="64MiB", prefix=plugins.on_hadoops_jdk())
+                   for kind in (KAFKA, "weir")}
         for broker in brokers.values():
             running.callback(broker.kill)
             write(Wire(broker.bootstrap))

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from weirtest import agent, brokers, jvm
+from weirtest import agent, brokers, jvm, plugins
 from weirtest.cluster import JVM, KAFKA_3, Cluster
 from weirtest.kit import Test
 from weirtest.node import Node
@@ -81,6 +81,7 @@ def new_cluster(test: Test, form: Form, store: dict[str, object], remedy: Callab
                 "listener.name.sasl_plaintext.plain.sasl.jaas.config":
                     f'org.apache.kafka.common.security.plain.PlainLoginModule required user_{USER}="{PASSWORD}";',
                 **INCIDENT, **HARNESS, **store}
+            node.prefix = plugins.on_hadoops_jdk()
             if remedy:
                 remedy(node)
             elif node_id == 1:

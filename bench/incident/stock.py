@@ -16,7 +16,7 @@ HEAP_MIB_PER_CLIENT = 170
 
 def run(cluster: Cluster, form: Form, history: History) -> str:
     producers, consumers = form.stock_clients
-    command = [*brokers.DIE_WITH_PARENT, "java", f"-Xmx{HEAP_MIB_PER_CLIENT * (producers + consumers) + 256}m", "-XX:TieredStopAtLevel=1",
+    command = [*brokers.DIE_WITH_PARENT, brokers.java_for(KAFKA_3), f"-Xmx{HEAP_MIB_PER_CLIENT * (producers + consumers) + 256}m", "-XX:TieredStopAtLevel=1",
                "-cp", f"{plugins.HOME}/classes:{jvm.libs(KAFKA_3)}/*", "weirtest.StockClients", cluster[1].addresses[CLIENT_LISTENER], LOGIN,
                producers, LARGE_VALUE_BYTES, consumers, FETCH_BYTES, form.history_partitions, history.end]
     done = subprocess.run(list(map(str, command)), stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)

@@ -54,7 +54,7 @@ class Bench:
     def __init__(self, base: Path) -> None:
         self.base = base
         self.shared: brokers.Broker | None = None
-        subprocess.run(["javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", LIBS, "-d", base, HERE / "Workload.java"],
+        subprocess.run(["javac", "--release", "17", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", LIBS, "-d", base, HERE / "Workload.java"],
                        check=True, timeout=TIMEOUT_S)
 
     def directory(self) -> Path:
@@ -69,7 +69,7 @@ class Bench:
                            "log4j.appender.out.layout.ConversionPattern=[%d] %p %m (%c)%n\n")
         settings = {"bootstrap.servers": broker.bootstrap, "group.id": directory.name, "application.id": directory.name,
                     "auto.offset.reset": "earliest", "state.dir": directory, **setup.settings}
-        command = [*prefix, "java", *setup.options, "-XX:TieredStopAtLevel=1", f"-Djava.io.tmpdir={directory}",
+        command = [*prefix, brokers.java_17(), *setup.options, "-XX:TieredStopAtLevel=1", f"-Djava.io.tmpdir={directory}",
                    f"-Dlog4j.configuration=file:{logging}", "-cp", f"{self.base}:{LIBS}", "Workload", *load.split(),
                    *(f"{key}={value}" for key, value in settings.items())]
         with open(log, "wb") as out:

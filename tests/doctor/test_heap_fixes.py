@@ -16,7 +16,7 @@ from types import SimpleNamespace
 import pytest
 
 from doctor import broker_loads, containers, rows
-from weirtest import brokers, cgroups, frames, jvm, kit, plugins
+from weirtest import agent, brokers, cgroups, frames, jvm, kit, plugins
 from weirtest.logins import write_properties
 
 MIB = 1 << 20
@@ -128,13 +128,6 @@ HEALTHY = [
 ]
 
 
-def java_home(jdk: int) -> Path:
-    for release in [*Path("/usr/lib/jvm").glob("*/release"), *brokers.INTEROP.glob("jdk*/lib/jvm/release")]:
-        if re.search(rf'^JAVA_VERSION="{jdk}\b', release.read_text(), re.MULTILINE):
-            return release.parent
-    raise kit.Skipped(f"JDK {jdk} is missing")
-
-
 def tls_listener(directory: Path) -> tuple[tuple[int, int], dict[str, object]]:
     """A broker's ports, and settings whose last listener uses TLS with the certificate cert.pem."""
     subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=localhost", "-addext",
@@ -171,7 +164,7 @@ class Attempt:
         containers.capture(pid, self.directory / "evidence", "--no-dump")
         # The JVM's dump writer needs native memory, which can be more than a fifth of these small containers.
         self.group.limit(AMPLE_BYTES)
-        subprocess.run([java_home(self.jdk) / "bin/jcmd", str(pid), "GC.heap_dump", "-all", self.directory / "evidence/heap.hprof"],
+        subprocess.run([agent.java(self.jdk).with_name("jcmd"), str(pid), "GC.heap_dump", "-all", self.directory / "evidence/heap.hprof"],
                        check=True, timeout=TIMEOUT_S)
 
     def run(self, classes: Path, bootstrap: str) -> Path | None:
@@ -210,7 +203,7 @@ class Attempt:
         options += [f"-Djava.io.tmpdir={self.directory}", *([] if self.change is None else [f"-Dchanged={self.change}"])]
         options += ["-Dpause"] if self.group else []
         _, *command, path = jvm.command(version, f"{self.kind.heap_mib}m", options)
-        command = [*(self.group.prefix if self.group else []), java_home(self.jdk) / "bin/java", *command, f"{classes}:{path}:{CONNECTORS}/*", *arguments]
+        command = [*(self.group.prefix if self.group else []), agent.java(self.jdk), *command, f"{classes}:{path}:{CONNECTORS}/*", *arguments]
         log = self.directory / "client.log"
         with open(log, "w") as out, subprocess.Popen(command, stdin=subprocess.PIPE, stdout=out, stderr=out) as process:
             try:
@@ -240,7 +233,7 @@ class Attempt:
         node = {"process.roles": "controller", "node.id": 1, "controller.quorum.voters": "1@127.0.0.1:9093", "log.dirs": data,
                 "listeners": "CONTROLLER://127.0.0.1:9093", "controller.listener.names": "CONTROLLER"}
         jvm.format_controllers(version, [SimpleNamespace(id=1, data=data, file=write_properties(self.directory / "format.properties", node))], [])
-        prefix = (*(self.group.prefix if self.group else []), "env", f"PATH={java_home(self.jdk)}/bin")
+        prefix = (*(self.group.prefix if self.group else []), "env", f"PATH={agent.java(self.jdk).parent}")
         broker = brokers.Broker(f"kafka-{version}", self.directory, settings | self.kind.settings | self.settings, f"{self.kind.heap_mib + CLEANER_MIB}m",
                                 java_options=options, prefix=prefix, ports=ports, wait=False)
         try:
@@ -359,7 +352,7 @@ def mirror(directory: Path, source: str, records: int, settings: dict[str, str])
     directory.mkdir()
     dump = directory / "oom.hprof"
     options = [*brokers.QUICK, "-XX:+HeapDumpOnOutOfMemoryError", f"-XX:HeapDumpPath={dump}", "-XX:+ExitOnOutOfMemoryError"]
-    _, *command, path = jvm.command("3.9.2", "160m", options)
+    *command, path = jvm.command("3.9.2", "160m", options)
     with brokers.shared("weir", directory=directory / "target") as target, closing(frames.Client(target.bootstrap)) as connection:
         def copied() -> int:
             _, partitions = connection.topics(["near.events"]).get("near.events", (None, 0))
@@ -375,7 +368,7 @@ def mirror(directory: Path, source: str, records: int, settings: dict[str, str])
                   "far.producer.batch.size": MIB // 8, "plugin.discovery": "service_load", "replication.factor": 1,
                   **{f"{it}.replication.factor": 1 for it in ("config.storage", "offset.storage", "status.storage", "offset-syncs.topic")},
                   **{f"{it}.enabled": "false" for it in ("emit.heartbeats", "emit.checkpoints", "sync.topic.acls")}}
-        command = [java_home(17) / "bin/java", *command, f"{path}:{MIRROR_MAKER}/*", "org.apache.kafka.connect.mirror.MirrorMaker",
+        command = [*command, f"{path}:{MIRROR_MAKER}/*", "org.apache.kafka.connect.mirror.MirrorMaker",
                    write_properties(directory / "mirror.properties", values | settings), "--clusters", "far"]
         with open(directory / "mirror.log", "w") as out, subprocess.Popen(command, stdout=out, stderr=out) as process:
             try:

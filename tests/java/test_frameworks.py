@@ -36,16 +36,9 @@ def deploy(test, count=5):
     return deployment
 
 
-def java_with_virtual_threads():
-    for release in [*Path("/usr/lib/jvm").glob("*/release"), *brokers.INTEROP.glob("jdk25/lib/jvm/release")]:
-        if re.search(r'^JAVA_VERSION="(2[1-9]|[3-9]\d)', release.read_text(), re.MULTILINE):
-            return release.with_name("bin") / "java"
-    raise AssertionError("there is no JDK 21 or newer: run tests/doctor/setup.sh")
-
-
 def compiled(test, command, name):
     """`command`, which ends with a class path, continued to run one of the programs in SOURCES."""
-    test.run("javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-nowarn", "-d", "classes", "-cp", command[-1], SOURCES / f"{name}.java")
+    test.run("javac", "--release", "17", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-nowarn", "-d", "classes", "-cp", command[-1], SOURCES / f"{name}.java")
     return [*command[:-1], f"{command[-1]}:classes", name]
 
 
@@ -64,14 +57,14 @@ def accepted(output):
 def test_blocking_calls_park_a_virtual_thread(test, weir_jar, classes):
     deployment = deploy(test)
     command = java(*ONE_CARRIER, f"-javaagent:{weir_jar}", "-cp", class_path(classes, "4.4.0"), "Observed")
-    test.driver(java_with_virtual_threads(), *command[1:], "virtualThreads", deployment.file("consumer", {}), deployment.topic, 5, timeout=500)
+    test.driver(*command, "virtualThreads", deployment.file("consumer", {}), deployment.topic, 5, timeout=500)
 
 
 @pytest.mark.full
 def test_spring_listeners_on_virtual_threads(test, weir_jar):
     deployment, launcher = deploy(test), Launcher(test, weir_jar)
     command = compiled(test, launcher.command("3.9.2", options=ONE_CARRIER, jars="spring-3.3.16"), "SpringVirtual")
-    out = test.run(java_with_virtual_threads(), *command[1:], deployment.server.bootstrap, deployment.topic, 5, timeout=500)
+    out = test.run("java", *command[1:], deployment.server.bootstrap, deployment.topic, 5, timeout=500)
     check("another virtual thread ran; clients 3" in out, out)
     launcher.check_consumer()
     test.prove("three Spring listeners and another task share one carrier")

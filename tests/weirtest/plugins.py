@@ -3,7 +3,7 @@
 import secrets
 from pathlib import Path
 
-from weirtest import jvm, stores
+from weirtest import brokers, jvm, stores
 from weirtest.kit import check
 
 HOME = stores.HOME / "plugin"
@@ -36,3 +36,8 @@ class Faulty(stores.Directory):
 
 def on_hdfs(hdfs: stores.Hdfs) -> dict[str, object]:
     return _properties("HdfsStorage", "3.9.2", root=f"hdfs://127.0.0.1:{hdfs.port}/{stores.PREFIX}")
+
+
+def on_hadoops_jdk() -> list[str]:
+    """The `prefix` of a weir whose plug-in uses Hadoop's client."""
+    return ["env", f"JAVA_HOME={Path(brokers.java_17()).parents[1]}"]
