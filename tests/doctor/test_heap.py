@@ -12,8 +12,7 @@ from pathlib import Path
 import pytest
 
 from doctor import browser
-from doctor.test_heap_fixes import java_home
-from weirtest import brokers, devtools, kit, skips
+from weirtest import agent, brokers, devtools, kit, skips
 
 HEAP_BYTES = 24 << 20
 TIMEOUT_S = 300
@@ -67,14 +66,14 @@ def test_one_huge_allocation_blames_no_holder(dump_of, check):
 @pytest.mark.full
 @pytest.mark.parametrize("jdk", [17, 25])
 def test_the_regions_of_large_arrays_are_explained_and_the_direct_pool_is_not(dump_of, check, jdk):
-    text = " ".join(doctor(dump_of("pages", f"-Djdk={jdk}", java=java_home(jdk) / "bin/java"), "text").split())
+    text = " ".join(doctor(dump_of("pages", f"-Djdk={jdk}", java=agent.java(jdk)), "text").split())
     check("the other half of the heap is explained", "humongous" in text and "fix 1 bound FullHeap.uploads" in text, text)
     check("the direct pool has one sentence", "The direct pool uses" in text and "cached by threads" not in text, text)
 
 
 @pytest.mark.full
 def test_objects_with_compact_headers_fit_in_their_heap(dump_of, check):
-    heap = json.loads(doctor(dump_of("map", "-XX:+UseCompactObjectHeaders", java=java_home(25) / "bin/java"), "json"))["heaps"][0]
+    heap = json.loads(doctor(dump_of("map", "-XX:+UseCompactObjectHeaders", java=agent.java(25)), "json"))["heaps"][0]
     check("the live objects nearly fill the heap", 0.75 * HEAP_BYTES < heap["live_bytes"] <= HEAP_BYTES, heap)
 
 
