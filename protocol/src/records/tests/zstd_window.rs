@@ -57,6 +57,22 @@ fn a_match_beyond_the_kept_history_is_an_error_and_never_wrong_data() {
 }
 
 #[test]
+fn a_match_reaches_the_first_byte_of_the_frame_and_none_before_it() {
+    const HEADER: &[u8] = &[0x28, 0xb5, 0x2f, 0xfd, 0, 0];
+    for history in [&b""[..], b"a", b"abc"] {
+        for distance in 1..=4 {
+            let raw_block = [&[history.len() as u8 * 8, 0, 0], history].concat();
+            // The last block is one match of three bytes, whose offset has two extra bits.
+            let match_block = [0x3d, 0, 0, 0, 1, 0x54, 0, 2, 0, 3 + distance as u8];
+            let body = [HEADER, &raw_block, &match_block].concat();
+            let expected = zstd::decode_all(&body[..]).ok();
+            assert_eq!(expected.is_some(), distance <= history.len());
+            assert_eq!(decompress(Codec::Zstd, &body, 1 << 20).ok(), expected, "{distance} in {history:?}");
+        }
+    }
+}
+
+#[test]
 fn the_ring_keeps_the_whole_declared_window() {
     let mut rng = weir_testkit::rng();
     for window_log in [10, 15, 17, 18, 20] {

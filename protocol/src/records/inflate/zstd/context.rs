@@ -10,12 +10,8 @@ use std::ops::Range;
 
 use zstd::zstd_safe::{get_error_name, zstd_sys as sys};
 
-/// The memory counted for one zstd decompression context. libzstd 1.5 needs 94 KiB.
+/// The memory counted for one zstd decompression context. libzstd 1.6 needs 94 KiB.
 pub(in crate::records) const CONTEXT_BYTES: usize = 112 << 10;
-
-/// A dummy buffer whose second byte has an address at which no other buffer starts or ends, so libzstd never takes it for
-/// adjacent to real data.
-static ISOLATED: [u8; 3] = [0; 3];
 
 /// The layout of the zstd decompression buffer: where one block's output goes, and where the earlier output (the history)
 /// is.
@@ -35,6 +31,8 @@ pub(in crate::records) struct Context {
     workspace: Vec<u64>,
     /// Whether decompression of a zstd frame has begun, and no libzstd call has failed since.
     usable: bool,
+    /// Whether the frame has produced a byte. Until then, the library knows no history.
+    has_output: bool,
 }
 
 impl Context {
@@ -43,7 +41,7 @@ impl Context {
         let start = workspace.as_mut_ptr().cast();
         // SAFETY: the workspace is 8-byte aligned and has this size; the library checks that the size is enough.
         let context = unsafe { sys::ZSTD_initStaticDCtx(start, CONTEXT_BYTES) };
-        (context == start.cast()).then_some(Self { workspace, usable: false })
+        (context == start.cast()).then_some(Self { workspace, usable: false, has_output: false })
     }
 
     fn raw(&mut self) -> *mut sys::ZSTD_DCtx {
@@ -57,6 +55,7 @@ impl Context {
     }
 
     pub(super) fn begin_frame(&mut self) -> Result<(), &'static str> {
+        self.has_output = false;
         // SAFETY: `new` initialized the context.
         let code = unsafe { sys::ZSTD_decompressBegin(self.raw()) };
         self.checked(code).map(drop)
@@ -79,22 +78,34 @@ impl Context {
         assert!(!input.is_empty() && input.len() == self.next_input_bytes());
         assert!(*recent_bytes <= output.start && output.start < output.end && output.end <= buffer.len());
         assert!(older.is_empty() || (output.end <= older.start && older.end <= buffer.len()));
+        let mut recent = output.start - recent_bytes..output.start;
+        if self.has_output && older.is_empty() && recent.is_empty() {
+            return Err("no history is left");
+        }
+        // The library remembers the last two non-adjacent segments, and cannot forget one. No buffer is adjacent to the middle
+        // of this array. The recent history continues in the output, so alone it would be one segment: its first byte then
+        // moves here, and is the other.
+        let mut isolated = [0; 3];
+        if older.is_empty()
+            && let Some(first) = recent.next()
+        {
+            isolated[1] = buffer[first];
+        }
         let (context, base) = (self.raw(), buffer.as_mut_ptr());
-        // SAFETY: all ranges are inside `buffer`, and the output overlaps no history (asserted above). The library
-        // remembers the last two non-adjacent segments. The first two calls leave an empty segment as the last one, and
-        // at least one more follows (the output is not empty), so no pointer from an earlier call is read.
+        // SAFETY: all ranges are inside `buffer`, and the output overlaps no history (asserted above). Once there is output,
+        // each call names at least two segments, counting the output, so no pointer from an earlier call is read.
         let code = unsafe {
-            let isolated = ISOLATED.as_ptr().add(1).cast();
-            sys::ZSTD_insertBlock(context, isolated, 1);
-            sys::ZSTD_insertBlock(context, isolated, 0);
-            for part in [older.clone(), output.start - recent_bytes..output.start] {
-                if !part.is_empty() {
+            if self.has_output {
+                sys::ZSTD_insertBlock(context, isolated.as_ptr().add(1).cast(), 1);
+                for part in [older.clone(), recent].into_iter().filter(|part| !part.is_empty()) {
                     sys::ZSTD_insertBlock(context, base.add(part.start).cast(), part.len());
                 }
             }
             let to = base.add(output.start).cast();
             sys::ZSTD_decompressContinue(context, to, output.len(), input.as_ptr().cast(), input.len())
         };
-        self.checked(code)
+        let produced = self.checked(code)?;
+        self.has_output |= produced > 0;
+        Ok(produced)
     }
 }
