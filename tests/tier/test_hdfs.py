@@ -1,5 +1,7 @@
 """Real HDFS with Kerberos, with a failover of its NameNode, and with a NameNode that has several addresses."""
 
+import json
+import math
 import signal
 import socket
 
@@ -10,7 +12,7 @@ from tier.partition import await_objects, await_offset, check_history, health, s
 from weirtest.hadoop import Kerberized, NameService
 from weirtest.kit import check, equal, wait_until
 from weirtest.logins import Realm
-from weirtest.stores import PREFIX, Hdfs
+from weirtest.stores import PREFIX, Hdfs, http
 from weirtest.tiered import EARLIEST_LOCAL, Tiered
 
 pytestmark = pytest.mark.jvm
@@ -27,6 +29,34 @@ def begin(client):
     small_topic(client, "t")
     write(client, "t", 0, 3)
     return grow(client, 3)
+
+
+class SmallBlocks(Hdfs):
+    BLOCK_BYTES = 4096
+
+    def site(self):
+        return {"fs.permissions.umask-mode": "002"}
+
+    def settings(self):
+        return {**super().settings(), "dfs.blocksize": self.BLOCK_BYTES, "dfs.namenode.fs-limits.min-block-size": 0}
+
+    def syncs(self):
+        return json.loads(http("GET", f"http://{self.datanode_web}/jmx?qry=Hadoop:service=DataNode,name=DataNodeActivity*"))["beans"][0]["FsyncCount"]
+
+
+@pytest.mark.seconds(20)
+def test_every_block_is_synced_and_the_umask_applies_once(test):
+    store = SmallBlocks(test.scratch / "store")
+    # A configuration with Kerberos also reaches this NameNode, which has none.
+    properties = {"rsm.config.hdfs.config.dir": store.dir, "rsm.config.hdfs.conf.hadoop.security.authentication": "kerberos"}
+    with Tiered(test, store, properties) as server:
+        end = begin(client := server.wire())
+        sizes = {key: size for key, size in store.objects().items() if not key.endswith(".partial")}
+        blocks = sum(math.ceil(size / store.BLOCK_BYTES) for size in sizes.values())
+        check(store.syncs() >= blocks > len(sizes), f"{store.syncs()} syncs for the {blocks} blocks of {sizes}")
+        equal({store.request("GET", key, "GETFILESTATUS")["FileStatus"]["permission"] for key in sizes}, {"664"}, "the modes")
+        check_history(client, "t", 0, end)
+        test.prove(f"each of {blocks} blocks is synced, and the group may write the files")
 
 
 @pytest.mark.seconds(20)

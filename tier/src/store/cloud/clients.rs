@@ -170,8 +170,10 @@ fn gcs(config: &StoreConfig) -> Result<Box<dyn Backend>, String> {
     use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey as Key};
 
     let endpoint = config.get("gcs.endpoint.url").map(|url| url.trim_end_matches('/'));
-    let mut builder =
-        GoogleCloudStorageBuilder::new().with_bucket_name(&config.authority).with_retry(no_retries());
+    let mut builder = GoogleCloudStorageBuilder::new()
+        .with_bucket_name(&config.authority)
+        .with_retry(no_retries())
+        .with_disable_bulk_delete(true);
     builder = endpoint.into_iter().fold(builder, |it, url| it.with_config(Key::BaseUrl, url));
     match (config.get("gcs.credentials.json"), config.get("gcs.credentials.path")) {
         (Some(json), _) => builder = builder.with_service_account_key(json),

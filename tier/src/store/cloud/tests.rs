@@ -124,6 +124,18 @@ async fn an_upload_sends_the_bytes_of_its_file_in_one_request() {
     }
 }
 
+/// Compatible stores and proxies may lack the batch endpoints.
+#[tokio::test]
+async fn a_deletion_on_s3_and_gcs_is_a_plain_request() {
+    let (endpoint, requests) = serve(vec![response("204 No Content", "", ""); 2]);
+    let [s3, _, gcs] = stores(&endpoint);
+    for store in [s3, gcs] {
+        store.delete("x").await.unwrap();
+        let (head, _) = requests.recv().unwrap();
+        assert!(head.starts_with("DELETE /tier/p"), "{head}");
+    }
+}
+
 #[tokio::test]
 async fn a_connection_string_with_a_signature_needs_no_account_name() {
     let (endpoint, requests) = serve(vec![response("200 OK", "", "")]);

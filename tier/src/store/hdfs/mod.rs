@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::StreamExt;
+use hdfs_native::client::FileStatus;
 use hdfs_native::file::FileWriter;
 use hdfs_native::{HdfsError, WriteOptions};
 
@@ -56,6 +57,10 @@ impl Hdfs {
             .map(drop)
     }
 
+    async fn status(&self, path: &str, attempt: &Attempt) -> Result<FileStatus, Failure> {
+        self.name_nodes.call(attempt, |client| async move { client.get_file_info(path).await }).await
+    }
+
     fn path(&self, key: &str) -> String {
         format!("{}/{key}", self.root)
     }
@@ -75,7 +80,10 @@ impl Backend for Hdfs {
                 .name_nodes
                 .call(attempt, |client| async move { client.create(partial, options).await })
                 .await?;
-            tokio::spawn(write_and_close(source.clone(), writer, attempt.clone()))
+            let block_bytes = self.status(partial, attempt).await?.blocksize.filter(|bytes| *bytes > 0);
+            let block_bytes =
+                block_bytes.ok_or_else(|| Failure::unavailable("the NameNode names no block size"))?;
+            tokio::spawn(write_and_close(source.clone(), writer, block_bytes, attempt.clone()))
                 .await
                 .map_err(Failure::unavailable)??;
             self.name_nodes
@@ -111,9 +119,7 @@ impl Backend for Hdfs {
     }
 
     async fn size(&self, key: &str, attempt: &Attempt) -> Result<u64, Failure> {
-        let path = &self.path(key);
-        let status = self.name_nodes.call(attempt, |client| async move { client.get_file_info(path).await });
-        Ok(status.await?.length as u64)
+        Ok(self.status(&self.path(key), attempt).await?.length as u64)
     }
 
     async fn delete(&self, key: &str, attempt: &Attempt) -> Result<(), Failure> {
@@ -130,9 +136,14 @@ impl Backend for Hdfs {
 /// Writes a file in a task that outlives a cancelled upload, because an HDFS writer that is merely dropped keeps its
 /// pipeline and its packet queues. The task holds the upload's concurrency slot and memory lease until the file is closed or
 /// the library has had time to abandon the pipeline.
-async fn write_and_close(source: Source, mut writer: FileWriter, attempt: Attempt) -> Result<(), Failure> {
+async fn write_and_close(
+    source: Source,
+    mut writer: FileWriter,
+    block_bytes: u64,
+    attempt: Attempt,
+) -> Result<(), Failure> {
     let mut work = pin!(async {
-        let copied = copy(&source, &mut writer, &attempt).await;
+        let copied = copy(&source, &mut writer, block_bytes, &attempt).await;
         if copied.is_err() {
             let _ = writer.close().await;
         }
@@ -147,19 +158,24 @@ async fn write_and_close(source: Source, mut writer: FileWriter, attempt: Attemp
     }
 }
 
-/// Writes the file and closes it, which syncs its last block.
-async fn copy(source: &Source, writer: &mut FileWriter, attempt: &Attempt) -> Result<(), Failure> {
+/// Writes, syncs and closes the file. A sync covers only the current block and closing syncs nothing, so each block ends a window.
+async fn copy(
+    source: &Source,
+    writer: &mut FileWriter,
+    block_bytes: u64,
+    attempt: &Attempt,
+) -> Result<(), Failure> {
     let mut done = 0;
-    loop {
-        let end = (done + WRITE_WINDOW_BYTES).min(source.length());
+    while done < source.length() {
+        let end =
+            (done + WRITE_WINDOW_BYTES).min((done + 1).next_multiple_of(block_bytes)).min(source.length());
         while done < end {
             attempt.check()?;
-            let written = writer.write_bytes(source.window(done)?).await.map_err(failure)? as u64;
+            let mut bytes = source.window(done)?;
+            bytes.truncate((end - done) as usize);
+            let written = writer.write_bytes(bytes).await.map_err(failure)? as u64;
             attempt.progress(written);
             done += written;
-        }
-        if done == source.length() {
-            return writer.close().await.map_err(failure);
         }
         writer.hsync().await.map_err(|error| match error {
             HdfsError::OperationFailed(why) if why.contains("erasure-coded") => {
@@ -168,6 +184,7 @@ async fn copy(source: &Source, writer: &mut FileWriter, attempt: &Attempt) -> Re
             error => failure(error),
         })?;
     }
+    writer.close().await.map_err(failure)
 }
 
 fn failure(error: HdfsError) -> Failure {
@@ -180,6 +197,14 @@ fn failure(error: HdfsError) -> Failure {
         HdfsError::RPCError(class, message) | HdfsError::FatalRPCError(class, message) => {
             Failure::unavailable(format!("{class}: {}", message.lines().next().unwrap_or_default()))
         }
+        HdfsError::PermissionDenied(message) => Failure::unavailable(format!(
+            "AccessControlException: {}",
+            message.lines().next().unwrap_or_default()
+        )),
+        // The library omits the reason for which Kerberos has no credential.
+        HdfsError::NoSASLMechanism => Failure::unavailable(
+            "the NameNode needs a GSSAPI login: check hadoop.security.authentication, the principal, and the keytab or ticket cache",
+        ),
         HdfsError::IOError(error) => Failure::unavailable(error),
         // Replace the library's message, which ends with a long list of replicas.
         HdfsError::DataTransferError(why) if why.starts_with("All DataNodes failed") => {

@@ -1,6 +1,6 @@
 //! Connects to one NameNode, whose name may have several addresses.
 //!
-//! The library tries a name's addresses in order and without a timeout, so a first address that drops packets would block the
+//! The library tries a name's addresses in order, so a first address that drops packets would block the
 //! others. Before the first call, and after one without a response, this finds an address that accepts connections.
 
 use std::io;

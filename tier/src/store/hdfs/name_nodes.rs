@@ -1,7 +1,7 @@
 //! Sends each call to the active NameNode, and fails over when one is a standby, is unreachable or does not respond.
 //!
-//! The library has no timeout for a NameNode, so it would wait at a host that drops packets until the request is cancelled,
-//! and begin there again. Here every NameNode has a client of its own, which knows no other.
+//! The library's own failover would wait at a host that drops packets until the request is cancelled, and begin there
+//! again. Here every NameNode has a client of its own, which knows no other.
 //!
 //! A call goes to the NameNode that responded last, and moves on after two thirds of `request.timeout.ms` without a
 //! response. An upload that a failover interrupts starts again.

@@ -10,6 +10,7 @@ use super::configuration::{Configuration, Environment};
 use crate::store::config::StoreConfig;
 
 const AUTHENTICATION: &str = "hadoop.security.authentication";
+const SIMPLE_FALLBACK: &str = "ipc.client.fallback-to-simple-auth-allowed";
 const UMASK: &str = "fs.permissions.umask-mode";
 /// Hadoop's default NameNode port, which a URL may also carry after the name of a name service.
 const DEFAULT_PORT: &str = ":8020";
@@ -36,11 +37,19 @@ impl Settings {
         let mut hadoop = Configuration::load(dir.as_deref(), env)?;
         config.hadoop_properties().for_each(|(name, value)| hadoop.set(name, value));
 
-        let mut properties = BTreeMap::new();
+        // weir applies the umask and the timeouts itself. Unlike Hadoop, it allows the fallback unless that is turned off.
+        let defaults = [
+            (UMASK, "000"),
+            ("ipc.client.connect.timeout", "0"),
+            ("ipc.client.rpc-timeout.ms", "0"),
+            (SIMPLE_FALLBACK, "true"),
+        ];
+        let mut properties =
+            BTreeMap::from(defaults.map(|(name, value)| (name.to_owned(), value.to_owned())));
         for name in hadoop.names() {
             // Withhold the failover properties, because `name_nodes.rs` does the failover.
             let is_for_library = name.starts_with("dfs.client.") && !name.starts_with("dfs.client.failover.");
-            if is_for_library || name == "dfs.data.transfer.protection" {
+            if is_for_library || name == "dfs.data.transfer.protection" || name == SIMPLE_FALLBACK {
                 properties.extend(hadoop.get_trimmed(name)?.map(|value| (name.to_owned(), value)));
             }
         }
