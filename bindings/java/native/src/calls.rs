@@ -13,6 +13,9 @@ pub(crate) fn enter<'a, T: Default>(mut env: EnvUnowned<'a>, body: impl FnOnce(&
 /// `JByteArray::new` would clear that error, and load a class to identify it.
 #[expect(unsafe_code, reason = "the safe function clears the exception")]
 pub(crate) fn new_array<'a>(env: &Env<'a>, len: usize) -> Result<JByteArray<'a>> {
+    if env.exception_check() {
+        return Err(Error::JavaException);
+    }
     let len = i32::try_from(len).unwrap_or(i32::MAX);
     let raw = env.get_raw();
     // SAFETY: `raw` is the environment of this thread's native method, which has no pending exception and pushes no further
