@@ -1,6 +1,10 @@
 # See docs/guide/containers.md.
 ARG KAFKA_IMAGE=apache/kafka:4.4.0
 
+FROM maven:3.10-eclipse-temurin-25 AS agent
+COPY agent /agent
+RUN mvn --quiet --batch-mode --file /agent package
+
 FROM rust:1.100-bookworm AS build
 # The profile-guided build trains weir with Kafka's Java clients. PGO=false makes the optimized build, in less than half of the time.
 ARG PGO=true
@@ -8,12 +12,10 @@ RUN [ "$PGO" = false ] || { apt-get update && apt-get install --yes --no-install
     && rustup component add llvm-tools; }
 WORKDIR /src
 COPY . .
+COPY --from=agent /agent/target/weir-agent.jar /tmp/
 RUN if [ "$PGO" = false ]; then cargo build --release --locked --package weir && strip target/release/weir; \
-    else bash packaging/build.sh --native --pgo --only tarball && mkdir -p target/release && strip -o target/release/weir target/pgo/*/release/weir; fi
-
-FROM maven:3.10-eclipse-temurin-25 AS agent
-COPY agent /agent
-RUN mvn --quiet --batch-mode --file /agent package
+    else bash packaging/build.sh --native --pgo --only tarball --agent /tmp/weir-agent.jar \
+    && mkdir -p target/release && strip -o target/release/weir target/pgo/*/release/weir; fi
 
 # The stages that install packages do not hold weir, so a new version of weir reuses their layers.
 FROM debian:bookworm-slim AS system

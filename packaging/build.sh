@@ -117,7 +117,7 @@ fi
 need python3 "install Python 3, which collects the third-party notices"
 ! wanted deb || cargo deb --version >/dev/null 2>&1 || die "cargo-deb is missing: run 'cargo install --locked cargo-deb', or pass --no-deb"
 ! wanted rpm || need rpmbuild "install rpm (rpm-build on RHEL), or omit rpm with --only"
-! wanted jar || need mvn "install Maven and a JDK, or omit jar with --only"
+! wanted jar || need mvn "install Maven 3.10 and JDK 25, or omit jar with --only"
 for tool in maturin wheel; do
   ! wanted wheel || need $tool "run 'pip install -r packaging/requirements.txt', or omit wheel with --only"
 done
@@ -135,7 +135,7 @@ for arch in "${arches[@]}"; do
     need "qemu-$arch" "install qemu-user and the C library for $arch, or build for $host too, so that weir can generate its man pages"
   fi
 done
-[[ -z ${packages[weir]-} || -n $agent ]] || need mvn "install Maven and a JDK, which build the agent, or pass --agent"
+[[ -z ${packages[weir]-} || -n $agent ]] || need mvn "install Maven 3.10 and JDK 25, which build the agent, or pass --agent"
 
 umask 022
 mkdir -p "$out"
