@@ -35,6 +35,8 @@ impl Kafka {
         // Turn off log4j's status logger, which complains if the machine's host name does not resolve.
         command
             .args(["-XX:+UseSerialGC", "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"])
+            // The JVM would warn about Kafka's codecs and its unmapping of indexes.
+            .args(["--enable-native-access=ALL-UNNAMED", "--sun-misc-unsafe-memory-access=allow"])
             .args(["-Xmx512m", "-XX:TieredStopAtLevel=1", "-Dlog4j2.statusLoggerLevel=OFF", "-cp"])
             .arg(self.libs.join("*"))
             .args(args);
