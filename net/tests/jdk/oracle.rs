@@ -15,6 +15,8 @@ static JVM: LazyLock<Mutex<Child>> = LazyLock::new(|| {
     let jars = all.rsplit(':').next().unwrap().trim_end_matches("/*");
     let mut java = Command::new("java");
     java.args(["-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", &format!("{jars}/*")]);
+    // weir keeps the default of Java 17. Newer releases accept only 8 certificates from a client.
+    java.arg("-Djdk.tls.maxCertificateChainLength=10");
     java.args([
         "--add-opens",
         "java.base/sun.security.tools.keytool=ALL-UNNAMED",
