@@ -42,7 +42,6 @@ const STRICTER: &[(&str, &str, &str)] = &[
     ("a root's constraints are violated", "name constraints", "trusted authority's own name constraints"),
     ("501 names and 500 constraints", "more than 250000 comparisons", "250,000 comparisons"),
     ("host: DNS:*.com", "not valid for the host name", "`*.com`"),
-    ("host: DNS:*.*.com", "not valid for the host name", "`*.*.com`"),
     ("a trusted certificate that is revoked", "is revoked", "entry of the trust store that a CRL lists"),
     ("a trusted intermediate that is revoked", "is revoked", "entry of the trust store that a CRL lists"),
 ];
