@@ -64,7 +64,8 @@ COUNTERS = ("bytesin", "replicationbytesin", "replicationbytesout", "remotefetch
 
 
 def weir(*arguments: object) -> str:
-    done = subprocess.run([str(it) for it in (WEIR_BIN, *arguments)], stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
+    command = [str(it) for it in (*plugins.on_hadoops_jdk(), WEIR_BIN, *arguments)]
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
     check(done.returncode == 0, f"weir {' '.join(map(str, arguments))} exited with {done.returncode}:\n{done.stdout}{done.stderr}")
     return done.stdout
 
