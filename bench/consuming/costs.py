@@ -16,7 +16,7 @@ from pathlib import Path
 
 import figures
 import paired
-from consuming.site import JVM_MEMORY_OPTIONS, LIMIT_BYTES, MAX_TRAFFIC, Site, check_consumer, create_topic, jars_of, matching
+from consuming.site import LIMIT_BYTES, MAX_TRAFFIC, Site, check_consumer, create_topic, jars_of, java_for_memory, matching
 from weirtest import measure
 from weirtest.measure import MIB, brokers
 
@@ -95,11 +95,11 @@ class Bench:
         self.class_path = site.class_path("Backlog")
 
     @contextlib.contextmanager
-    def java(self, limit_bytes: int | None, *arguments: object) -> Iterator[subprocess.Popen[bytes]]:
+    def java(self, limit_bytes: int | None, jvm: list[str], *arguments: object) -> Iterator[subprocess.Popen[bytes]]:
         """A JVM with weir's consumer under that limit, or with the stock one."""
         agent = [f"-javaagent:{self.jar}", f"-Dweir.memory={limit_bytes}"] if limit_bytes else []
         with self.log.open("ab") as log:
-            process = subprocess.Popen([*brokers.DIE_WITH_PARENT, "java", "-Xmx1g", *agent, *map(str, arguments)], bufsize=0,
+            process = subprocess.Popen([*brokers.DIE_WITH_PARENT, *jvm, "-Xmx1g", *agent, *map(str, arguments)], bufsize=0,
                                        stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, cwd=self.directory)
         try:
             yield process
@@ -111,7 +111,7 @@ class Bench:
     def backlog(self, limit_bytes: int | None, batch_bytes: int, count: int, work_micros: int,
                 *neighbours: object) -> contextlib.AbstractContextManager[subprocess.Popen[bytes]]:
         records = RECORDS[work_micros]
-        return self.java(limit_bytes, *JVM_MEMORY_OPTIONS, f"-Dlog4j2.configurationFile={brokers.JAVA}/log4j2.properties", "-cp", self.class_path,
+        return self.java(limit_bytes, java_for_memory(), f"-Dlog4j2.configurationFile={brokers.JAVA}/log4j2.properties", "-cp", self.class_path,
                          "Backlog", self.far.address, f"{batch_bytes}-{records}", records, count, work_micros, *neighbours)
 
     def turn(self, process: subprocess.Popen[bytes]) -> paired.Figures:
@@ -207,7 +207,7 @@ class Bench:
                 left -= sum(not it.error() for it in copies.consume(min(left, 2000), 0.5))
             return {"seconds": time.monotonic() - began}
 
-        with contextlib.closing(copies), self.java(limit_bytes, *brokers.QUICK, f"-Dlog4j.configuration=file:{brokers.JAVA}/log4j.properties", "-cp",
+        with contextlib.closing(copies), self.java(limit_bytes, ["java", *brokers.QUICK], f"-Dlog4j.configuration=file:{brokers.JAVA}/log4j.properties", "-cp",
                                                    f"{jars}/*", "org.apache.kafka.connect.mirror.MirrorMaker", name, "--clusters", "target"):
             yield turn
 

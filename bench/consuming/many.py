@@ -9,7 +9,7 @@ from pathlib import Path
 
 import client
 import figures
-from consuming.site import JVM_MEMORY_OPTIONS, LIMIT_BYTES, TIMEOUT_SECONDS, Site, check_consumer, matching
+from consuming.site import LIMIT_BYTES, TIMEOUT_SECONDS, Site, check_consumer, java_for_memory, matching
 from paired import Verdict
 from weirtest import brokers, measure
 from weirtest.measure import MIB
@@ -51,7 +51,7 @@ def program(site: Site, language: str, kind: str) -> list[str]:
         agent = [f"-javaagent:{site.jar}"] * is_weir + [f"-Dweir.memory={LIMIT_BYTES}"] * is_limited
         # By default, 40 % of a grown heap is free. That is equal for all kinds, but the short form has only the gate.
         tight = ["-XX:MinHeapFreeRatio=10"] * site.options.short
-        return ["java", *JVM_MEMORY_OPTIONS, *tight, "-Xmx3g", *agent, "-cp", site.class_path("Many"), "Many"]
+        return [*java_for_memory(), *tight, "-Xmx3g", *agent, "-cp", site.class_path("Many"), "Many"]
     python = ["env", f"PYTHONPATH={site.package}", sys.executable, "-m", "weir"] if is_weir else [sys.executable]
     return [*python, *["--memory", str(LIMIT_BYTES)] * is_limited, str(client.PEERS / "many.py")]
 

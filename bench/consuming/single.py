@@ -13,7 +13,7 @@ import client
 import figures
 import paired
 from client import BUFFER_MEMORY, Backlog, Load, Process, Scenario
-from consuming.site import JVM_MEMORY_OPTIONS, Site, check_consumer, matching
+from consuming.site import Site, check_consumer, java_for_memory, matching
 from paired import Comparison, Gate, Results, Verdict
 from weirtest import measure
 from weirtest.measure import MIB
@@ -55,7 +55,9 @@ class Launcher:
         environment = [f"BUFFER_MEMORY={BUFFER_MEMORY}"] * (is_weir and limits_memory)
         if program.language == "Java":
             *java, main_class = self.java
-            command = [*java, *JVM_MEMORY_OPTIONS * limits_memory, *([f"-javaagent:{self.site.jar}"] if is_weir else []), main_class]
+            if limits_memory:
+                java = [*java_for_memory(), *(it for it in java[1:] if not it.endswith("GC"))]
+            command = [*java, *([f"-javaagent:{self.site.jar}"] if is_weir else []), main_class]
         else:
             environment.append(f"PYTHONPATH={self.site.package}")
             command = [sys.executable, *["-m", "weir"] * is_weir, str(client.PEERS / "peer.py"), program.method]

@@ -17,8 +17,6 @@ LIMIT_BYTES = 32 * MIB
 # Bytes received, as a multiple of those delivered or of the stock consumer's.
 MAX_TRAFFIC = 1.25
 TIMEOUT_SECONDS = 600
-# A heap that is resident from the start and grows only for live objects. The optimizing compiler's scratch memory would hide the rest.
-JVM_MEMORY_OPTIONS = ["-Xms32m", "-Xmn8m", "-XX:+AlwaysPreTouch", "-XX:-UseParallelGC", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
 SPRING = ["org.springframework.boot:spring-boot-starter:3.5.6", "org.springframework.kafka:spring-kafka:3.3.10", "org.slf4j:slf4j-api:2.0.17"]
 FLINK = [*(f"org.apache.flink:flink-{name}:2.0.0" for name in ("streaming-java", "clients", "connector-base")),
          "org.apache.flink:flink-connector-kafka:4.0.0-2.0"]
@@ -59,9 +57,16 @@ class Site:
         """Compiles a program of clients/ once."""
         path = f"{self.directory}:{jars_of(main_class)}/*"
         if not (self.directory / f"{main_class}.class").exists():
-            subprocess.run(["javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-nowarn", "-cp", path, "-d", self.directory,
+            subprocess.run(["javac", "-J-XX:TieredStopAtLevel=1", "--release", "17", "-proc:none", "-nowarn", "-cp", path, "-d", self.directory,
                             *(client.PEERS / f"{it}.java" for it in (main_class, *helpers))], check=True)
         return path
+
+
+def java_for_memory() -> list[str]:
+    """A JVM whose heap is resident from the start and grows only for live objects.
+
+    Java 25 would grow it for garbage too, and the optimizing compiler's scratch memory would hide the rest."""
+    return [brokers.java_17(), "-Xms32m", "-Xmn8m", "-XX:+AlwaysPreTouch", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
 
 
 def jars_of(program: str) -> Path:

@@ -6,7 +6,7 @@ import subprocess
 
 import figures
 from consuming import many
-from consuming.site import JVM_MEMORY_OPTIONS, Site, check_consumer, matching
+from consuming.site import Site, check_consumer, java_for_memory, matching
 from paired import Verdict
 from weirtest import brokers, measure
 from weirtest.measure import MIB
@@ -49,7 +49,7 @@ def run(site: Site, framework: str, kind: str) -> int:
     # Connect names a sink's group after its connector, with this prefix.
     group, is_weir = f"connect-{framework.split()[0]}-{kind}", kind not in many.STOCK_KINDS
     tuning = [f"{name}={value}" for name, value in many.TUNED["Java"].items() if kind == "tuned"]
-    command = ["java", *JVM_MEMORY_OPTIONS, "-Xmx3g", *[f"-javaagent:{site.jar}"] * is_weir, *program(site, framework, group, tuning)]
+    command = [*java_for_memory(), "-Xmx3g", *[f"-javaagent:{site.jar}"] * is_weir, *program(site, framework, group, tuning)]
     partitions, output = [TopicPartition(TOPIC, it) for it in range(PARTITIONS)], site.directory / "output.txt"
     with output.open("wb") as file:
         process = subprocess.Popen([*brokers.DIE_WITH_PARENT, *command], stdin=subprocess.PIPE, stdout=file, stderr=file, cwd=site.directory)

@@ -220,7 +220,9 @@ class Broker:
                 if done.returncode != 0:
                     raise SystemExit(f"format of {kind} failed:\n{done.stdout}{done.stderr}")
             home = INTEROP / f"kafka-{version}"
-            command = [java_for(version), f"-Xmx{heap}", *(JVM_TUNED if is_tuned else [f"-Xms{heap}", *JVM_PERFORMANCE]), *java_options,
+            # The serial collector of Java 25 grows the heap to its maximum before it collects old garbage.
+            java = java_17() if is_tuned else java_for(version)
+            command = [java, f"-Xmx{heap}", *(JVM_TUNED if is_tuned else [f"-Xms{heap}", *JVM_PERFORMANCE]), *java_options,
                        f"-Dlog4j2.configurationFile={JAVA / 'log4j2.properties'}",
                        f"-Dlog4j.configuration=file:{JAVA / 'log4j.properties'}",
                        "-cp", f"{home / 'libs'}/*", "kafka.Kafka", str(file)]
