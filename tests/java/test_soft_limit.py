@@ -114,7 +114,7 @@ def generated(test, first_seed):
 
 def simulate(test, *arguments):
     classpath = f"{agent.jar().parent}/test-classes:{agent.jar()}"
-    test.driver(agent.java(17), *agent.QUICK, "-ea", "-cp", classpath, "weir.agent.application.consumers.Simulation", *arguments, timeout=500)
+    test.driver("java", *agent.QUICK, "-ea", "-cp", classpath, "weir.agent.application.consumers.Simulation", *arguments, timeout=500)
 
 
 @pytest.mark.seconds(10)

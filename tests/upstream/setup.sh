@@ -23,6 +23,8 @@ librdkafka=@confluentinc/kafka-javascript@1.10.1
 wheel=confluent-kafka==2.15.1
 # These only choose what the tests are compiled with.
 flags="--disable-gssapi --disable-curl --disable-lz4-ext --disable-optimization --disable-debug-symbols"
+# Debian's RapidJSON has an error in a template that nothing uses, which GCC 15 and newer report.
+flags+=" --CXXFLAGS=-Wno-template-body"
 numbers=$(grep -ho '^[0-9]\{4\}' "$here"/librdkafka*.txt | sort -u | xargs)
 debian zlib1g-dev /usr/include/zlib.h libzstd-dev /usr/include/zstd.h libssl-dev /usr/include/openssl/ssl.h \
   rapidjson-dev /usr/include/rapidjson/document.h g++ /usr/bin/g++ make /usr/bin/make
