@@ -11,7 +11,7 @@ debian iproute2 ip openssl openssl
 kerberos_server
 
 # The test jars do not declare their dependencies.
-libraries=(org.hamcrest:hamcrest:2.2 org.mockito:mockito-{core,junit-jupiter}:5.14.2 org.slf4j:slf4j-simple:1.7.36 org.bouncycastle:bcpkix-jdk18on:1.78.1)
+libraries=(org.hamcrest:hamcrest:2.2 org.mockito:mockito-{core,junit-jupiter}:5.24.0 org.slf4j:slf4j-simple:1.7.36 org.bouncycastle:bcpkix-jdk18on:1.78.1)
 conflicts=-DexcludeArtifactIds=hamcrest-core,slf4j-reload4j,logback-classic,logback-core
 
 fetch 4.4.0 "$conflicts" org.apache.kafka:{kafka_2.13,kafka-{tools,streams,test-common-runtime,test-common-internal-api}}:4.4.0 \
