@@ -10,7 +10,6 @@ import re
 import shutil
 import threading
 import time
-from pathlib import Path
 
 import pytest
 
@@ -28,6 +27,7 @@ SIZES = {100: 120, 5_000: 60, 100_000: 8, 1_200_000: 1}
 # COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE and NOT_COORDINATOR.
 RETRIABLE = (14, 15, 16)
 INIT = """
+export LD_LIBRARY_PATH=/lib64
 ip link set lo up && ip link set eth0 up && ip address add 10.0.2.15/24 dev eth0
 mount -t ext4 -o ro /dev/vdc /opt
 {brokers}
@@ -94,14 +94,14 @@ class Machine:
         self.test, self.console = test, test.scratch / "console.log"
         self.brokers = [Broker(test, "xfs"), Broker(test, "ext4")]
         root = test.scratch / "initramfs"
-        for directory in ("opt", *(it.file_system for it in self.brokers)):
+        for directory in ("lib64", "opt", *(it.file_system for it in self.brokers)):
             (root / directory).mkdir(parents=True)
         (test.scratch / "opt").mkdir()
         test.run("strip", "-o", "opt/weir", brokers.BINARY)
         test.run("mkfs.ext4", "-q", "-O", "^has_journal", "-d", "opt", "opt.img", "1G")
-        for library in map(Path, re.findall(r"(/\S+) \(0x", test.run("ldd", brokers.BINARY))):
-            (root / library.parent.relative_to("/")).mkdir(parents=True, exist_ok=True)
-            shutil.copy(library, root / library.relative_to("/"))
+        # The machine has no ld.so.cache, so all libraries go into the loader's own directory.
+        for library in re.findall(r"(/\S+) \(0x", test.run("ldd", brokers.BINARY)):
+            shutil.copy(library, root / "lib64")
         starts = []
         for device, broker in zip(("vda", "vdb"), self.brokers, strict=True):
             name = broker.file_system
