@@ -386,24 +386,39 @@ public final class Checks {
         return "buffer.memory sizes the pool, max.poll.bytes ends a poll after at least one record, and a larger record comes alone";
     }
 
-    /** It reads the topic of `longPolls`. */
+    /** It reads the topic of `longPolls`. A poll has a second round only if enough records have arrived, so this tries until one has. */
     static String closingDeserializer() {
+        until(Checks::failsInTheClosingPoll);
+        return "a deserializer that polls or closes its consumer causes an exception instead of wrong records";
+    }
+
+    /** A deserializer closes its consumer. That fails the same poll if the poll has a further round, and otherwise the next one. */
+    private static boolean failsInTheClosingPoll() {
+        CALLS.clear();
         TopicPartition partition = new TopicPartition(topic + ".long", 0);
-        List<Consumer<String, String>> own = new ArrayList<>();
+        List<Consumer<String, String>> toClose = new ArrayList<>();
         Deserializer<String> closing = (name, bytes) -> {
-            if (CALLS.isEmpty()) {
-                called(fails(IllegalStateException.class, () -> own.get(0).poll(SHORT)).getMessage());
-                own.get(0).close();
+            if (!toClose.isEmpty()) {
+                Consumer<String, String> own = toClose.remove(0);
+                called(fails(IllegalStateException.class, () -> own.poll(SHORT)).getMessage());
+                own.close();
                 called("closed");
             }
             return "";
         };
-        own.add(new KafkaConsumer<>(PROPERTIES, new StringDeserializer(), closing));
-        own.get(0).assign(List.of(partition));
-        own.get(0).seek(partition, 0);
-        called(fails(IllegalStateException.class, () -> read(own.get(0), 1000)).getMessage());
+        Consumer<String, String> consumer = new KafkaConsumer<>(PROPERTIES, new StringDeserializer(), closing);
+        consumer.assign(List.of(partition));
+        consumer.seek(partition, 0);
+        read(consumer, 1);
+        toClose.add(consumer);
+        boolean[] isClosingPoll = {true};
+        called(fails(IllegalStateException.class, () -> until(() -> {
+            isClosingPoll[0] = CALLS.isEmpty();
+            consumer.poll(SHORT);
+            return false;
+        })).getMessage());
         equal(CALLS, List.of("A deserializer must not poll its own consumer.", "closed", "This consumer has already been closed."));
-        return "a deserializer that polls or closes its consumer causes an exception instead of wrong records";
+        return isClosingPoll[0];
     }
 
     /** It reads the topic of `longPolls`. The deserializer fails twice, each time after many large records of a poll. */

@@ -49,6 +49,10 @@ final class Failure {
         endOffset = in.int64();
     }
 
+    static IllegalStateException closed() {
+        return new IllegalStateException("This consumer has already been closed.");
+    }
+
     RuntimeException exception(String groupId) {
         switch (kind) {
             case "Wakeup":
@@ -61,6 +65,7 @@ final class Failure {
             case "InvalidArgument":
                 return new IllegalArgumentException(message);
             case "Closed":
+                return closed();
             case "IllegalState":
                 return new IllegalStateException(message);
             case "NotAssigned":

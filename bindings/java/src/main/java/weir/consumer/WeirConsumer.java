@@ -544,7 +544,7 @@ public class WeirConsumer<K, V> implements ConsumerDelegate<K, V> {
         guard.enter();
         try {
             if (isClosed) {
-                throw new IllegalStateException("This consumer has already been closed.");
+                throw Failure.closed();
             }
             return call.get();
         } finally {
