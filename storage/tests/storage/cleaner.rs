@@ -528,3 +528,29 @@ fn a_once_compacted_log_keeps_its_records_after_a_crash_at_any_step_of_its_first
         }
     }
 }
+
+#[test]
+fn a_transaction_stays_open_if_a_power_failure_takes_its_marker_but_not_the_next_segment() {
+    let mut home = Home::new(compacted(1 << 20));
+    let log = home.open(false);
+    put(&log, "k", Some("committed"));
+    let committed = consume(&log);
+    let transaction = BatchBuilder::new(Codec::None).producer(1, 0, 0).transactional();
+    build(transaction, &[(NOW, "k".into(), Some("aborted".into()))]).append(&log).unwrap();
+    let without_marker = read_all(&log, 0).unwrap();
+    Batch::marker(1, 0, false, 0).append(&log).unwrap();
+    log.roll(NOW).unwrap();
+    drop(log);
+    home.write_segment(0, &without_marker);
+    assert!(home.file(3, ".snapshot").exists());
+
+    // The second recovery begins after the gap, so it has the producers from the snapshot.
+    home.recovery_point = home.open(false).flush(NOW).unwrap().get();
+    let log = home.open(false);
+    assert_eq!((home.recovery_point, log.last_stable_offset().get()), (3, 1));
+    Batch::marker(1, 0, false, 0).append(&log).unwrap();
+    assert_eq!(consume(&log), committed);
+    seal(&log);
+    assert_eq!(clean(&log, &with_map(1000), NOW).unwrap(), 1);
+    assert_eq!(consume(&log), committed);
+}

@@ -219,15 +219,15 @@ pub(crate) fn set_aside(disk: &Disk, place: Place<'_>) -> Result<(), StorageErro
     Ok(())
 }
 
-/// Removes the producer snapshots above the log end. Truncated offsets may be rewritten with other records, and a stale
-/// snapshot would be trusted once the log reaches its offset again.
+/// Removes the producer snapshots above `end`, from where the log may lack batches. Truncated offsets may be rewritten with
+/// other records, and a stale snapshot would be trusted once the log reaches its offset again.
 pub(crate) fn remove_snapshots_above(
     disk: &Disk,
     dir: &Path,
     snapshots: &mut Vec<i64>,
-    log_end: i64,
+    end: i64,
 ) -> Result<(), StorageError> {
-    let beyond = snapshots.split_off(snapshots.partition_point(|offset| *offset <= log_end));
+    let beyond = snapshots.split_off(snapshots.partition_point(|offset| *offset <= end));
     beyond.iter().try_for_each(|offset| remove(disk, &snapshot::path(dir, *offset)))
 }
 

@@ -57,10 +57,13 @@ impl Loader<'_> {
         }
         epochs.write_if_missing(disk, dir)?;
 
+        // A snapshot after a gap may include batches that a power failure has lost, such as a transaction's marker.
+        // `load_producers` writes the segments' snapshots again from the batches that remain.
+        let complete_end = self.unverified_gap.get().unwrap_or(log_end);
         let has_later_files = files.segments.last() > segments.last().map(|it| &it.base_offset)
-            || files.snapshots.last() > Some(&log_end);
+            || files.snapshots.last() > Some(&complete_end);
         let mut snapshots = files.snapshots;
-        files::remove_snapshots_above(disk, dir, &mut snapshots, log_end)?;
+        files::remove_snapshots_above(disk, dir, &mut snapshots, complete_end)?;
         // The checkpoint is about to drop a log start offset that the first segment implies.
         let is_start_implied = log.touched && !self.is_tiered && (1..=first_base).contains(&start_floor);
         if has_later_files || is_start_implied {
