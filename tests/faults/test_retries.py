@@ -35,8 +35,9 @@ ERRORS = [
     ("OffsetCommit.partitions.14", "commit", [LIBRDKAFKA]),
     ("OffsetCommit.partitions.15", "commit", [LIBRDKAFKA]),
     ("CreateTopics.topics.56", "create", LIBRARIES),
-    ("ApiVersions.close.0", "produce", []),
-    ("Metadata.close.0", "produce", []),
+    # These close all connections of a new client, which franz-go takes for wrong TLS or SASL settings.
+    ("ApiVersions.close.0", "produce", [FRANZ]),
+    ("Metadata.close.0", "produce", [FRANZ]),
     ("Produce.close.0", "produce", []),
     ("Fetch.close.0", "consume", []),
     ("OffsetCommit.close.0", "commit", [LIBRDKAFKA, FRANZ]),
