@@ -40,7 +40,7 @@ ERRORS = [
     ("Metadata.close.0", "produce", [FRANZ]),
     ("Produce.close.0", "produce", []),
     ("Fetch.close.0", "consume", []),
-    ("OffsetCommit.close.0", "commit", [LIBRDKAFKA, FRANZ]),
+    ("OffsetCommit.close.0", "commit", [LIBRDKAFKA]),
 ]
 
 
