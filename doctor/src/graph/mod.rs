@@ -166,7 +166,7 @@ pub(crate) struct Holder {
     pub(crate) process: Process,
     /// The instances of the field's class, plus the partitions and connections of the process.
     pub(crate) owners: u64,
-    /// If the field is one of Connect's own: the class of the connector's task, then the classes of that task's fields.
+    /// If Connect's own field or a task's call has the holder: the class of the task, then the classes of its fields.
     pub(crate) fillers: Vec<String>,
 }
 

@@ -16,8 +16,9 @@ use super::objects::Graph;
 use super::sources::{Behind, Named};
 use super::tree::Tree;
 use super::{
-    Holder, Holders, SourceKind, clients, icicle, measure, merge, operation, short, sources, workers,
+    Holder, Holders, OnStack, SourceKind, clients, icicle, measure, merge, operation, short, sources, workers,
 };
+use crate::catalog::condition::Input;
 use crate::catalog::{CAUSES, Cause, Process, counted_as, is_jvm_table, is_kafka};
 use crate::hprof::Origin;
 
@@ -167,6 +168,11 @@ impl Scene<'_> {
         let around = descent
             .iter()
             .flat_map(|inner| tree.ancestors(inner.value).skip(1).take_while(|it| is_inside(*it)));
+        let on_stack = operation::of(origin, graph, tree, value, root, bytes)?;
+        let owner = tree.ancestors(value).nth(1).filter(|_| is_kafka(&class));
+        let task = owner
+            .and_then(|owner| graph.field(owner, "task"))
+            .or_else(|| self.called_task(on_stack.as_ref()?));
         let mut holder = Holder {
             stack: self.stack(root),
             workers: queue.map_or(Ok(None), |queue| workers::of(origin, graph, tree, queue))?,
@@ -190,7 +196,7 @@ impl Scene<'_> {
                 .or(contents.entries),
             looked_for: contents.looked_for,
             clients: lifecycles.below(groups, choice, index),
-            on_stack: operation::of(origin, graph, tree, value, root, bytes)?,
+            on_stack,
             metric_group,
             classes: contents.classes,
             largest_object_bytes: contents.largest_object_bytes,
@@ -204,7 +210,7 @@ impl Scene<'_> {
             sources,
             process,
             owners: owners.iter().filter_map(|class| instances.get(*class)).map(|(_, count)| count).sum(),
-            fillers: if is_kafka(&class) { self.fillers(value) } else { Vec::new() },
+            fillers: self.fillers(task),
             levels,
         };
         if let Some(ids) = holder.client_ids() {
@@ -223,10 +229,19 @@ impl Scene<'_> {
         stack.map_or(Vec::new(), |stack| failure::methods(classes, stack))
     }
 
-    /// See [`Holder::fillers`]. `value` is the value of the holder's field.
-    fn fillers(&self, value: u32) -> Vec<String> {
+    /// A connector's task that has the method of `place`. Compiled code may no longer have the task itself in a variable.
+    fn called_task(&self, place: &OnStack) -> Option<u32> {
+        let (declaring, _) = place.method.rsplit_once('.').filter(|_| place.input == Some(Input::Batch))?;
+        let (graph, classes) = (self.graph, self.graph.classes);
+        let has_method: Vec<_> = (0..classes.layouts.len() as u32)
+            .map(|class| classes.lineage(class).any(|class| classes.name(class) == declaring))
+            .collect();
+        self.tree.objects().find(|object| has_method[graph.class(*object) as usize])
+    }
+
+    /// See [`Holder::fillers`].
+    fn fillers(&self, task: Option<u32>) -> Vec<String> {
         let graph = self.graph;
-        let task = self.tree.ancestors(value).nth(1).and_then(|owner| graph.field(owner, "task"));
         let objects = task
             .into_iter()
             .flat_map(|task| [task].into_iter().chain(graph.references(task).iter().copied()));

@@ -200,6 +200,27 @@ fn a_batch_of_connect_belongs_to_the_code_that_fills_it() {
 }
 
 #[test]
+fn a_batch_that_a_task_has_just_taken_from_debeziums_queue_gets_the_fix_of_that_queue() {
+    let (record, event) =
+        ("org/apache/kafka/connect/source/SourceRecord", "io/debezium/pipeline/DataChangeEvent");
+    let frames =
+        [("app/Reader", "poll"), ("org/apache/kafka/connect/runtime/AbstractWorkerSourceTask", "poll")];
+    for (task, entry, fix) in [
+        ("app/Reader", record, "fix set max.queue.size.in.bytes="),
+        ("app/Reader", event, "fix set max.queue.size.in.bytes="),
+        // The queue belongs to another connector of the worker.
+        ("app/Other", record, "fix lower the connector's batch size"),
+    ] {
+        let mut jvm = Jvm::with_heap(4 * MIB);
+        let batch = jvm.many(3_500, |jvm, _, value| jvm.object(entry, &[("value", value)]));
+        let queue = jvm.object("io/debezium/connector/base/ChangeEventQueue", &[]);
+        let task = jvm.object(task, &[("source", queue)]);
+        jvm.task([0, 0, task, 0], &[]);
+        expect(&jvm.failed(&frames, batch), &[fix]);
+    }
+}
+
+#[test]
 fn a_setting_that_does_not_count_split_batches_is_not_offered() {
     for (is_split, phrases) in
         [(1, ["fix set batch.size=16384", "!buffer.memory="]), (0, ["fix set buffer.memory=", "!split"])]
