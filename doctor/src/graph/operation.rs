@@ -22,6 +22,8 @@ use crate::pattern::pattern;
 pub(crate) struct OnStack {
     /// The operation, or else the method that has the variable.
     pub(crate) method: String,
+    /// The class that declares the method.
+    pub(super) class: u32,
     /// What the operation handles, if the variable ends with it.
     pub(crate) input: Option<Input>,
     /// The number of threads that were in the method, and the name of one. `None` if the failed thread alone has the bytes.
@@ -72,7 +74,8 @@ pub(super) fn of(
             Some((count as u64, thread_names(origin, graph, thread.as_slice())?.pop().flatten()))
         }
     };
-    Ok(Some(OnStack { method: method(classes, label), input, threads }))
+    let class = classes.census.labels[label as usize].class;
+    Ok(Some(OnStack { method: method(classes, label), class, input, threads }))
 }
 
 /// The thread whose variables alone lead to `value`, and the depth of the outermost frame that has one of them.

@@ -16,7 +16,7 @@ use super::objects::Graph;
 use super::sources::{Behind, Named};
 use super::tree::Tree;
 use super::{
-    Holder, Holders, OnStack, SourceKind, clients, icicle, measure, merge, operation, short, sources, workers,
+    Holder, Holders, SourceKind, clients, icicle, measure, merge, operation, short, sources, workers,
 };
 use crate::catalog::condition::Input;
 use crate::catalog::{CAUSES, Cause, Process, counted_as, is_jvm_table, is_kafka};
@@ -170,9 +170,9 @@ impl Scene<'_> {
             .flat_map(|inner| tree.ancestors(inner.value).skip(1).take_while(|it| is_inside(*it)));
         let on_stack = operation::of(origin, graph, tree, value, root, bytes)?;
         let owner = tree.ancestors(value).nth(1).filter(|_| is_kafka(&class));
-        let task = owner
-            .and_then(|owner| graph.field(owner, "task"))
-            .or_else(|| self.called_task(on_stack.as_ref()?));
+        let call = on_stack.as_ref().filter(|place| place.input == Some(Input::Batch));
+        let task =
+            owner.and_then(|owner| graph.field(owner, "task")).or_else(|| self.called_task(call?.class));
         let mut holder = Holder {
             stack: self.stack(root),
             workers: queue.map_or(Ok(None), |queue| workers::of(origin, graph, tree, queue))?,
@@ -229,14 +229,13 @@ impl Scene<'_> {
         stack.map_or(Vec::new(), |stack| failure::methods(classes, stack))
     }
 
-    /// A connector's task that has the method of `place`. Compiled code may no longer have the task itself in a variable.
-    fn called_task(&self, place: &OnStack) -> Option<u32> {
-        let (declaring, _) = place.method.rsplit_once('.').filter(|_| place.input == Some(Input::Batch))?;
+    /// A connector's task of the class `declaring`. Compiled code may no longer have the task itself in a variable.
+    fn called_task(&self, declaring: u32) -> Option<u32> {
         let (graph, classes) = (self.graph, self.graph.classes);
-        let has_method: Vec<_> = (0..classes.layouts.len() as u32)
-            .map(|class| classes.lineage(class).any(|class| classes.name(class) == declaring))
+        let is_task: Vec<_> = (0..classes.layouts.len() as u32)
+            .map(|class| classes.lineage(class).any(|class| class == declaring))
             .collect();
-        self.tree.objects().find(|object| has_method[graph.class(*object) as usize])
+        self.tree.objects().find(|object| is_task[graph.class(*object) as usize])
     }
 
     /// See [`Holder::fillers`].
