@@ -131,6 +131,18 @@ def test_admin(test, version):
         wait_until(lambda: counted("successfulreauthentication") >= 2, "re-authentications on the inter-broker listener")
         test.prove(f"connections between nodes use SASL_SSL and re-authenticate; {cluster.peaks()}")
 
+        quota = {"entity": [{"entity_type": "user", "entity_name": None}], "ops": [{"key": "controller_mutation_rate", "value": 0.001}]}
+        equal(errors_in(client.call(kafka("AlterClientQuotas", 0), entries=[quota])), [], "AlterClientQuotas")
+        broker.said_soon("quota set", "controller_mutation_rate")
+
+        def delay_ms():
+            topic = {"name": test.name("slow"), "partitions": 1, "replication": 1, "assignments": [], "configs": []}
+            with contextlib.closing(broker.wire()) as delayed:
+                return delayed.call("CreateTopics", topics=[topic], timeout_ms=60_000, validate=False)["throttle_ms"]
+        reported_ms = wait_until(delay_ms, "the controller's delay")
+        equal(float(broker.metrics()['weir_quota_throttle_seconds_total{quota="request_percentage"}']), reported_ms / 1000, "the counted delay")
+        test.prove("the broker counts the delay that the controller's quota imposes")
+
 
 @pytest.mark.seconds(6)
 def test_the_inter_broker_authority_changes_only_in_safe_steps(test):

@@ -70,8 +70,9 @@ impl Throttle {
             _ => response.as_ref().map_or(0, |response| response.throttle_ms),
         };
         // As in Kafka, a Produce request with acks=0 is exempt from the request quota.
-        let delay_ms =
-            if response.is_some() { broker.security.quotas.worked(client, busy, own_ms) } else { own_ms };
+        let delay_ms = response.as_ref().map_or(own_ms, |response| {
+            broker.security.quotas.worked(client, busy, response.controller_throttle_ms, own_ms)
+        });
         self.delay_ms = self.delay_ms.max(delay_ms);
         if let Some(response) = response.as_mut().filter(|_| delay_ms > 0) {
             response.report_throttle(api, version, delay_ms);

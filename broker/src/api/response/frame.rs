@@ -35,6 +35,8 @@ pub(crate) struct Response {
     pub(crate) first_error: Option<i16>,
     /// The throttle time in milliseconds from a quota that the request's handler applied itself.
     pub(crate) throttle_ms: u32,
+    /// The throttle time in milliseconds that the controller has reported for a forwarded request.
+    pub(in crate::api) controller_throttle_ms: u32,
     /// Whether the request that this response belongs to is exempt from client quotas.
     pub(crate) is_unmetered: bool,
 }
@@ -83,8 +85,8 @@ impl Response {
 
     /// Returns this response, with the throttle time that the controller has written into it applied as the client's delay.
     pub(in crate::api) fn throttled_as_reported(self, api: ApiKey, version: i16) -> Response {
-        let throttle_ms = super::throttle_time::reported(&self.bytes, api, version);
-        self.throttled(throttle_ms.unwrap_or(0))
+        let controller_throttle_ms = super::throttle_time::reported(&self.bytes, api, version).unwrap_or(0);
+        Response { controller_throttle_ms, ..self }
     }
 
     /// Sets `throttle_time_ms`, if this version of the response has it.

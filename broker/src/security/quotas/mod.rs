@@ -161,15 +161,15 @@ impl Quotas {
     }
 
     /// Records the time that a thread worked for the client. Returns the throttle time in ms: this quota's, which is at
-    /// most one quota window, or another quota's `other_ms` if that is longer.
-    pub(crate) fn worked(&self, client: Client, busy: Duration, other_ms: u32) -> u32 {
+    /// most one quota window, or another quota's `other_ms` if that is longer. As in Kafka, the controller's delay of a
+    /// forwarded request counts as this quota's, because the controller does not say which quota has caused it.
+    pub(crate) fn worked(&self, client: Client, busy: Duration, controller_ms: u32, other_ms: u32) -> u32 {
         let delay_ms = self.with_meter(Kind::Request, client, |meter, percent, now_ms| {
             meter.record(busy.as_secs_f64() * 100.0, self.windows, now_ms);
             meter.delay_ms(0.0, percent, self.windows, now_ms).min(self.windows.size_ms as f64)
         });
-        delay_ms
-            .filter(|ms| *ms > f64::from(other_ms))
-            .map_or(other_ms, |ms| self.throttle(Kind::Request, ms))
+        let delay_ms = delay_ms.unwrap_or(0.0).max(controller_ms.into());
+        if delay_ms > f64::from(other_ms) { self.throttle(Kind::Request, delay_ms) } else { other_ms }
     }
 
     /// The largest fetch response that the client's quota can ever admit.
