@@ -95,19 +95,22 @@ def _place(message):
 
 
 class IdempotentProducer(Worker):
-    """Sends a record to each partition at every step. `sent` has the place of each value, None until it is acknowledged."""
+    """Sends a record to each partition at every step. `sent` has the place of each value, None until it is acknowledged.
 
-    def __init__(self, server, topic, partitions, pause=None, size=500, config=PATIENT_PRODUCER):
+    The partitions are divided among `clients` instances of librdkafka."""
+
+    def __init__(self, server, topic, partitions, pause=None, size=500, config=PATIENT_PRODUCER, clients=1):
         self.server, self.topic, self.size, self.pause = server, topic, size, pause or 0.004 * partitions
         self.sent, self.counts, self.errors = {}, [0] * partitions, []
-        self.producer = Producer({"bootstrap.servers": server.bootstrap, **config, "enable.idempotence": True})
+        self.clients = [Producer({"bootstrap.servers": server.bootstrap, **config, "enable.idempotence": True}) for _ in range(clients)]
 
     def step(self):
-        for partition in range(len(self.counts)):
+        for partition, client in zip(range(len(self.counts)), itertools.cycle(self.clients)):
             value = (b"%d " % len(self.sent)).ljust(self.size, b"x")
             self.sent[value] = None
-            self.producer.produce(self.topic, value, partition=partition, on_delivery=self._delivered)
-        self.producer.poll(0)
+            client.produce(self.topic, value, partition=partition, on_delivery=self._delivered)
+        for client in self.clients:
+            client.poll(0)
         check(not self.errors, self.errors[:3])
 
     def _delivered(self, error, message):
@@ -122,7 +125,7 @@ class IdempotentProducer(Worker):
 
     def stop(self):
         super().stop()
-        left = self.producer.flush(WAIT)
+        left = sum(client.flush(WAIT) for client in self.clients)
         check(left == 0 and not self.errors, f"{left} records were not delivered; errors: {self.errors[:3]}")
 
     def acknowledged(self):
@@ -283,10 +286,11 @@ class Load:
     def __init__(self, cluster):
         self.cluster, config = cluster, {**MIN_ISR, "segment.bytes": 1 << 20}
         self.plain, self.transactional = (cluster.create_topic(cluster.spread(PARTITIONS), config, name) for name in ("plain", "transactional"))
-        # A JVM broker that becomes the leader between two pipelined requests refuses the first and reports a sequence gap for the second.
-        # librdkafka then sends again under a new epoch what the old leader has already stored (its issue 4953).
-        in_flight = 1 if any(node.kind == JVM for node in cluster.brokers.values()) else 5
-        self.producer = IdempotentProducer(cluster, self.plain, PARTITIONS, 0.02, 100, PRODUCER | {"max.in.flight": in_flight}).start()
+        # A JVM broker that becomes the leader between two requests refuses the first and reports a sequence gap for the second, which
+        # librdkafka has queued even if only one may be in flight. It then sends all unacknowledged batches again under a new epoch
+        # (its issue 4953). That duplicates none of them only if they are those two, so each partition needs its own client.
+        in_flight, clients = (1, PARTITIONS) if any(node.kind == JVM for node in cluster.brokers.values()) else (5, 1)
+        self.producer = IdempotentProducer(cluster, self.plain, PARTITIONS, 0.02, 100, PRODUCER | {"max.in.flight": in_flight}, clients).start()
         self.transactions = TransactionalProducer(cluster, self.transactional).start()
         self.committer = Committer(cluster, self.plain).start()
         protocols = ["classic"] if cluster.version == KAFKA_3 else ["classic", "consumer"]
