@@ -230,12 +230,14 @@ impl Scene<'_> {
     }
 
     /// A connector's task of the class `declaring`. Compiled code may no longer have the task itself in a variable.
+    /// Of several, it is the one that has set the most fields, because others may not have started.
     fn called_task(&self, declaring: u32) -> Option<u32> {
         let (graph, classes) = (self.graph, self.graph.classes);
         let is_task: Vec<_> = (0..classes.layouts.len() as u32)
             .map(|class| classes.lineage(class).any(|class| class == declaring))
             .collect();
-        self.tree.objects().find(|object| is_task[graph.class(*object) as usize])
+        let tasks = self.tree.objects().filter(|object| is_task[graph.class(*object) as usize]);
+        tasks.max_by_key(|task| graph.references(*task).iter().filter(|object| **object != 0).count())
     }
 
     /// See [`Holder::fillers`].

@@ -221,6 +221,24 @@ fn a_batch_that_a_task_has_just_taken_from_debeziums_queue_gets_the_fix_of_that_
 }
 
 #[test]
+fn a_task_of_debezium_that_has_not_started_does_not_hide_the_queue_of_another() {
+    let (base, postgres) = ("io/debezium/connector/common/BaseSourceTask", "app/PostgresTask");
+    let frames = [(base, "poll"), ("org/apache/kafka/connect/runtime/AbstractWorkerSourceTask", "poll")];
+    let mut jvm = Jvm::with_heap(4 * MIB);
+    jvm.writer.class(base, OBJECT, &[], &[]);
+    jvm.writer.class(postgres, base, &[("queue", 2)], &[]);
+    let batch = jvm
+        .many(3_500, |jvm, _, value| jvm.object("io/debezium/pipeline/DataChangeEvent", &[("value", value)]));
+    let queue = jvm.object("io/debezium/connector/base/ChangeEventQueue", &[]);
+    for (owner, queue) in [("app/First", 0), ("app/Second", queue), ("app/Third", 0)] {
+        let task = jvm.writer.new_id();
+        jvm.writer.instance(task, postgres, &[Value::Ref(queue)]);
+        jvm.root(owner, "task", task);
+    }
+    expect(&jvm.failed(&frames, batch), &["fix set max.queue.size.in.bytes="]);
+}
+
+#[test]
 fn a_setting_that_does_not_count_split_batches_is_not_offered() {
     for (is_split, phrases) in
         [(1, ["fix set batch.size=16384", "!buffer.memory="]), (0, ["fix set buffer.memory=", "!split"])]
