@@ -61,11 +61,13 @@ pub(super) async fn handle(mut request: Request, mut asked: Changes) -> Responde
         Role::Standalone(role) => apply(&mut request, &role, asked, &mut outcomes).await?,
         Role::Member(role) => forward(&mut request, &role, asked, &mut outcomes).await?,
     };
-    let (mut response, undecided) = match decided {
-        Ok(response) => (response, (ErrorCode::UNKNOWN_SERVER_ERROR, None)),
-        Err(refusal) => (IncrementalAlterConfigsResponse::default(), (refusal.code, refusal.message)),
+    let (results, undecided) = match decided {
+        Ok(response) => (response.responses, (ErrorCode::UNKNOWN_SERVER_ERROR, None)),
+        Err(refusal) => (Vec::new(), (refusal.code, refusal.message)),
     };
-    outcomes.add(std::mem::take(&mut response.responses));
+    outcomes.add(results);
+    // As in Kafka, the controller's throttle time does not reach the client.
+    let mut response = IncrementalAlterConfigsResponse::default();
     response.responses.extend(order.into_iter().map(|resource| {
         let (error_code, error_message) = outcomes.0.get(&resource).unwrap_or(&undecided).clone();
         let (resource_type, resource_name) = resource;

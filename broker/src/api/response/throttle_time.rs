@@ -25,11 +25,11 @@ fn leads_from(api: ApiKey) -> Option<i16> {
     }
 }
 
-/// Raises a response's `throttle_time_ms` to `throttle_ms`. `frame` starts with the size prefix; for Produce it is the whole
+/// Where `throttle_time_ms` is in a response. `frame` starts with the size prefix; if that field comes last, it is the whole
 /// response.
-pub(super) fn report(frame: &mut [u8], api: ApiKey, version: i16, throttle_ms: u32) {
+fn position(frame: &[u8], api: ApiKey, version: i16) -> Option<usize> {
     let body = 8 + usize::from(api.response_header_version(version) >= 1);
-    let position = match api {
+    match api {
         ApiKey::Produce
         | ApiKey::CreateDelegationToken
         | ApiKey::RenewDelegationToken
@@ -40,8 +40,14 @@ pub(super) fn report(frame: &mut [u8], api: ApiKey, version: i16, throttle_ms: u
         ApiKey::ApiVersions if version >= 1 => after_api_keys(frame, body + 2, api.is_flexible(version)),
         ApiKey::OffsetDelete => Some(body + 2),
         _ => leads_from(api).filter(|first| version >= *first).map(|_| body),
-    };
-    if let Some(field) = position.and_then(|position| frame.get_mut(position..)?.first_chunk_mut()) {
+    }
+}
+
+/// Raises a response's `throttle_time_ms` to `throttle_ms`.
+pub(super) fn report(frame: &mut [u8], api: ApiKey, version: i16, throttle_ms: u32) {
+    if let Some(field) =
+        position(frame, api, version).and_then(|position| frame.get_mut(position..)?.first_chunk_mut())
+    {
         *field = throttle_ms.max(u32::from_be_bytes(*field)).to_be_bytes();
     }
 }
@@ -55,16 +61,27 @@ fn after_api_keys(frame: &[u8], start: usize, is_flexible: bool) -> Option<usize
     })
 }
 
-/// The value of `throttle_time_ms` in a response that starts with that field.
+/// The value of `throttle_time_ms` in a response.
 pub(super) fn reported(frame: &[u8], api: ApiKey, version: i16) -> Option<u32> {
-    leads_from(api).filter(|first| version >= *first)?;
-    let body = 8 + usize::from(api.response_header_version(version) >= 1);
-    u32::try_from(i32::from_be_bytes(*frame.get(body..)?.first_chunk()?)).ok()
+    u32::try_from(i32::from_be_bytes(*frame.get(position(frame, api, version)?..)?.first_chunk()?)).ok()
 }
 
 #[cfg(test)]
 mod tests {
+    use weir_protocol::messages::RenewDelegationTokenResponse;
+
     use super::*;
+
+    #[test]
+    fn a_throttle_time_at_the_end_of_a_response_is_read() {
+        let api = ApiKey::RenewDelegationToken;
+        for version in 1..=2 {
+            let mut frame = vec![0; 8 + usize::from(api.is_flexible(version))];
+            let response = RenewDelegationTokenResponse { throttle_time_ms: 700, ..Default::default() };
+            response.encode(&mut frame, version).unwrap();
+            assert_eq!(reported(&frame, api, version), Some(700), "version {version}");
+        }
+    }
 
     #[test]
     fn the_position_agrees_with_the_schema_for_every_supported_api() {
