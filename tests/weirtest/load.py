@@ -288,7 +288,7 @@ class Load:
         self.plain, self.transactional = (cluster.create_topic(cluster.spread(PARTITIONS), config, name) for name in ("plain", "transactional"))
         # A JVM broker that becomes the leader between two requests refuses the first and reports a sequence gap for the second, which
         # librdkafka has queued even if only one may be in flight. It then sends all unacknowledged batches again under a new epoch
-        # (its issue 4953). That duplicates none of them only if they are those two, so each partition needs its own client.
+        # (its issue 4953). The new leader lacks those two, but other partitions' batches may be stored, so each needs its own client.
         in_flight, clients = (1, PARTITIONS) if any(node.kind == JVM for node in cluster.brokers.values()) else (5, 1)
         self.producer = IdempotentProducer(cluster, self.plain, PARTITIONS, 0.02, 100, PRODUCER | {"max.in.flight": in_flight}, clients).start()
         self.transactions = TransactionalProducer(cluster, self.transactional).start()
