@@ -137,8 +137,7 @@ def test_admin(test, version):
 
         def delay_ms():
             topic = {"name": test.name("slow"), "partitions": 1, "replication": 1, "assignments": [], "configs": []}
-            with contextlib.closing(broker.wire()) as delayed:
-                return delayed.call("CreateTopics", topics=[topic], timeout_ms=60_000, validate=False)["throttle_ms"]
+            return ask(broker, lambda it: it.call("CreateTopics", topics=[topic], timeout_ms=60_000, validate=False))["throttle_ms"]
         reported_ms = wait_until(delay_ms, "the controller's delay")
         equal(float(broker.metrics()['weir_quota_throttle_seconds_total{quota="request_percentage"}']), reported_ms / 1000, "the counted delay")
         test.prove("the broker counts the delay that the controller's quota imposes")
