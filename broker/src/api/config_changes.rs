@@ -49,8 +49,8 @@ impl Outcomes {
     }
 }
 
-/// The controller's response, or the error of all resources that were sent to it.
-type Decided = Result<IncrementalAlterConfigsResponse, Refusal>;
+/// The controller's results, or the error of all resources that were sent to it.
+type Decided = Result<Vec<ResourceResponse>, Refusal>;
 
 /// Responds with a result for each resource, in the order of the request.
 pub(super) async fn handle(mut request: Request, mut asked: Changes) -> Responded {
@@ -62,7 +62,7 @@ pub(super) async fn handle(mut request: Request, mut asked: Changes) -> Responde
         Role::Member(role) => forward(&mut request, &role, asked, &mut outcomes).await?,
     };
     let (results, undecided) = match decided {
-        Ok(response) => (response.responses, (ErrorCode::UNKNOWN_SERVER_ERROR, None)),
+        Ok(results) => (results, (ErrorCode::UNKNOWN_SERVER_ERROR, None)),
         Err(refusal) => (Vec::new(), (refusal.code, refusal.message)),
     };
     outcomes.add(results);
@@ -170,7 +170,9 @@ async fn apply(
         // The wait cannot fail, because the request keeps the broker alive.
         let _ = changes.wait_for(|it| !it.is_pending()).await;
     }
-    Ok(altered.map_err(|error| Refusal { code: controller_code(&error), message: Some(error.to_string()) }))
+    Ok(altered
+        .map(|it| it.responses)
+        .map_err(|error| Refusal { code: controller_code(&error), message: Some(error.to_string()) }))
 }
 
 /// Sends `asked` to the cluster's active controller.
@@ -190,7 +192,7 @@ async fn forward(
         outcomes.add(refused);
     }
     if asked.resources.is_empty() {
-        return Ok(Ok(IncrementalAlterConfigsResponse::default()));
+        return Ok(Ok(Vec::new()));
     }
     asked.resources.iter_mut().for_each(canonicalize);
     let (count, validate_only, version) = (asked.resources.len(), asked.validate_only, request.version);
@@ -203,15 +205,13 @@ async fn forward(
     };
     let decided = forward::exchange(request, &role.cluster, envelope).await?.and_then(|body| {
         let mut reader = Reader::new(&body, count * RESOURCE_BYTES + 2 * body.len());
-        IncrementalAlterConfigsResponse::decode(&mut reader, response_version(request)).map_err(|error| {
-            Refusal {
-                code: ErrorCode::UNKNOWN_SERVER_ERROR,
-                message: Some(format!("The controller's response is invalid: {error}")),
-            }
+        let response = IncrementalAlterConfigsResponse::decode(&mut reader, response_version(request));
+        response.map(|it| it.responses).map_err(|error| Refusal {
+            code: ErrorCode::UNKNOWN_SERVER_ERROR,
+            message: Some(format!("The controller's response is invalid: {error}")),
         })
     });
-    let results = decided.iter().flat_map(|it| &it.responses);
-    for result in results.filter(|it| it.error_code.is_ok() && !validate_only) {
+    for result in decided.iter().flatten().filter(|it| it.error_code.is_ok() && !validate_only) {
         forwarded_changes::log(request, &result.resource_name);
     }
     Ok(decided)
