@@ -203,7 +203,7 @@ def test_a_build_that_needs_a_newer_glibc_is_refused(test, function, message):
 def release(module_scratch):
     if named := os.environ.get("WEIR_RELEASE"):
         return Path(named).resolve()
-    tools = TOOLS | {"PATH": f"{INTEROP}/cross-rust:{INTEROP}/cross-zig/bin:{TOOLS['PATH']}", "RUSTC": str(INTEROP / "cross-rust/rustc")}
+    tools = TOOLS | {"PATH": f"{INTEROP}/cross-zig/bin:{TOOLS['PATH']}"}
     subprocess.run([BUILD, "--out", module_scratch], env=os.environ | tools, stdin=subprocess.DEVNULL, check=True, timeout=4 * 3600)
     return module_scratch
 
