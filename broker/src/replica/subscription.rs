@@ -27,7 +27,7 @@ const SWEEP_EVERY: Duration = Duration::from_secs(1);
 /// The change flags that partitions set and that a fetch waits for.
 #[derive(Debug)]
 pub(crate) struct Changes {
-    due: SmallVec<[AtomicU64; 1]>,
+    due: SmallVec<AtomicU64, 1>,
     wakeup: Wakeup<Self>,
 }
 
@@ -104,8 +104,8 @@ pub(super) struct Subscription {
 impl Subscription {
     pub(super) fn new(count: usize) -> Self {
         let due = match count {
-            ..=64 => SmallVec::from_buf([AtomicU64::new(0)]),
-            _ => SmallVec::from_vec((0..count.div_ceil(64)).map(|_| AtomicU64::new(0)).collect()),
+            ..=64 => SmallVec::from([AtomicU64::new(0)]),
+            _ => SmallVec::from(Vec::from_iter((0..count.div_ceil(64)).map(|_| AtomicU64::new(0)))),
         };
         let changes = Arc::new(Changes { due, wakeup: Wakeup::new() });
         Subscription { changes, partitions: Box::default(), count, swept: None }

@@ -27,7 +27,7 @@ pub(super) struct SplitCommit {
     /// The offsets for the coordinator, in the order of `accepted`.
     pub(super) offsets: Vec<OffsetCommitTopic>,
     /// The id of each topic in `offsets`.
-    pub(super) topic_ids: SmallVec<[Uuid; 4]>,
+    pub(super) topic_ids: SmallVec<Uuid, 4>,
 }
 
 /// Takes the topics out of `asked`, and checks them against the ACLs and the metadata.
