@@ -59,15 +59,15 @@ pub(crate) fn allow_transfers(model: &Model<'_>) -> Option<(Text, Fix)> {
     Some((sentence, fix.caution(caution)))
 }
 
-/// The caution for every fix that puts `jdk.nio.maxCachedBufferSize` into effect. Its factors are from the entry
-/// `buffer-cache` of `bench/figures.json`.
+/// The caution for every fix that puts `jdk.nio.maxCachedBufferSize` into effect. The page of performance has
+/// the measured cost.
 pub(crate) fn cost_of_capping() -> Text {
     text!(
         "larger buffers are then freed after each transfer, but concurrent transfers still need them; this can stall large \
-         requests: in a test, batches of 79 MiB took 50 times the CPU time, or 6 times with \
-         socket.receive.buffer.bytes=1048576; use plain digits, because the JDK silently ignores 1m",
-        "更大的缓冲区用完即释放，但传输中的峰值不变；大请求可能因此停滞：测试中 79 MiB 的批次耗用 50 倍的 CPU 时间，\
-         设置 socket.receive.buffer.bytes=1048576 后为 6 倍；必须写纯数字，写成 1m 会被静默忽略"
+         requests: batches of 79 MiB take many times the CPU time, even with \
+         socket.receive.buffer.bytes=1048576, which lowers that cost; use plain digits, because the JDK silently ignores 1m",
+        "更大的缓冲区用完即释放，但传输中的峰值不变；大请求可能因此停滞：79 MiB 的批次会耗用数倍以上的 CPU 时间，\
+         设置 socket.receive.buffer.bytes=1048576 只能降低这一开销；必须写纯数字，写成 1m 会被静默忽略"
     )
 }
 
