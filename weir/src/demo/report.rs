@@ -16,7 +16,7 @@ use super::{chart, page};
 /// kafka-4.4.0-tuned --only large-batch`; see bench/README.md.
 const KAFKA: [&str; 4] = [
     "Apache Kafka 4.4.0, tuned, 80 batches of 79 MiB",
-    "peak 666 MiB",
+    "peak 662 MiB",
     "80 of 80 acknowledged",
     "recorded, not part of this run",
 ];
