@@ -302,6 +302,11 @@ def attacks(bootstrap, short, seed, hold_ms):
     }
 
 
+def create_transaction_state(bootstrap):
+    from confluent_kafka import Producer
+    Producer({"bootstrap.servers": bootstrap, "transactional.id": "well-behaved", "log_level": 0}).init_transactions(120)
+
+
 def back_at_base(pid, base, seconds=30):
     """Seconds until the memory is within a tenth and 4 MiB of its base, plus the growth of the stacks; None when it does not come back."""
     began, stack_bytes = time.monotonic(), len(os.listdir(f"/proc/{pid}/task")) * STACK_GROWTH_BYTES
@@ -352,9 +357,9 @@ def run(name, what, attack, bootstrap, pid, budget, base, broker):
     return result
 
 
-def record(base, results):
+def record(idle_bytes, results):
     """An attack that the broker did not serve has no figures."""
-    figures.record("idle, MiB", base / MIB)
+    figures.record("idle, MiB", idle_bytes / MIB)
     for r in (r for r in results if "attacker" in r):
         figures.record(f"{r['attack']}, peak MiB", r["peak"] / MIB)
         for count in {"acknowledged", "closed_by_the_broker"} & set(r["attacker"]):
@@ -410,9 +415,14 @@ def main():
         # The base: after one well-behaved pass, so that lazy parts exist.
         WellBehaved(options.bootstrap).finish()
         time.sleep(1)
-        base = rss_anon(options.pid)
+        base = idle_bytes = rss_anon(options.pid)
         if not base:
             sys.exit(f"/proc/{options.pid}/status has no RssAnon: cannot measure memory")
+        if options.check:
+            # Some hostile frames are valid, and make the broker create __transaction_state. Its 50 partitions stay.
+            create_transaction_state(options.bootstrap)
+            time.sleep(1)
+            base = rss_anon(options.pid)
         print(f"base: {mib(base)} MiB", flush=True)
         todo = attacks(options.bootstrap, options.short, options.seed, options.hold_ms)
         names = [n for n in todo if not options.only or n in options.only]
@@ -454,7 +464,7 @@ def main():
                      f"{r['back_after_s']} s" if r["back_after_s"] is not None else "no"))
     print()
     measure.print_table(rows)
-    record(base, results)
+    record(idle_bytes, results)
     if options.report:
         Path(options.report).write_text(json.dumps({"broker": options.start or options.bootstrap, "base": base, "attacks": results, "ended": ended}, indent=1) + "\n")
     failed = sum(bool(r["wrong"]) for r in results) + (ended is not None)
