@@ -1,9 +1,13 @@
 //! A process-wide counter of the bytes that budgets cover, so that the allocator can detect bytes without a lease. It changes
 //! only when a lease or an idle chunk is created or dropped.
 
+use std::sync::atomic::{Ordering, fence};
+
 use crate::tally::Tally;
 
 pub(crate) static ACCOUNTED: Tally = Tally::new();
+/// All bytes that have ever left [`ACCOUNTED`]. It grows before that counter shrinks, and may wrap around.
+pub(crate) static RELEASED: Tally = Tally::new();
 
 /// The bytes that all live [`crate::Lease`] values cover, plus those of the idle chunks that are kept for reuse.
 pub fn accounted_bytes() -> u64 {
@@ -28,6 +32,10 @@ impl Accounted {
     }
 
     pub(crate) fn set(&mut self, bytes: u64) {
+        if bytes < self.0 {
+            RELEASED.add((self.0 - bytes) as i64);
+            fence(Ordering::Release);
+        }
         if bytes != self.0 {
             ACCOUNTED.add(bytes.wrapping_sub(self.0) as i64);
         }

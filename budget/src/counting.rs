@@ -8,9 +8,9 @@
 )]
 
 use std::alloc::{GlobalAlloc, Layout};
-use std::sync::atomic::{AtomicI64, Ordering, fence};
+use std::sync::atomic::{AtomicI64, Ordering};
 
-use crate::account::{ACCOUNTED, accounted_bytes};
+use crate::account::{ACCOUNTED, RELEASED, accounted_bytes};
 use crate::tally::Tally;
 
 static LIVE: Tally = Tally::new();
@@ -39,15 +39,12 @@ fn grew(bytes: usize) {
 }
 
 /// The live bytes that no lease covers. Another thread may free memory and its lease between the loads of the two counters,
-/// so this takes the lower of two readings.
+/// so the leases that were released meanwhile still count.
 #[cold]
 fn unaccounted_now() -> i64 {
-    let reading = || {
-        let before = accounted_bytes();
-        fence(Ordering::Acquire);
-        LIVE.sum() - before.max(accounted_bytes()) as i64
-    };
-    reading().min(reading())
+    let released_before = RELEASED.sum();
+    let difference = LIVE.sum() - accounted_bytes() as i64;
+    difference - RELEASED.sum().wrapping_sub(released_before)
 }
 
 fn shrank(bytes: usize) {
