@@ -106,10 +106,9 @@ impl ChunkPool {
         for idle in self.0.all() {
             let mut idle = lock(idle);
             let keep = idle.chunks.len() - count(&idle).min(idle.chunks.len());
-            let unneeded = idle.chunks.split_off(keep);
+            let unneeded = idle.split_off(keep, self.0.chunk_bytes);
             idle.chunks.shrink_to(keep);
             idle.fewest = keep;
-            idle.settle(self.0.chunk_bytes);
             let kept = (keep * self.0.chunk_bytes) as u64;
             let lease =
                 idle.lease.as_mut().filter(|it| it.bytes() > kept).map(|it| it.split(it.bytes() - kept));
@@ -127,9 +126,7 @@ impl ChunkPool {
             let most = limit.saturating_sub(idle.beside) / (self.0.chunk_bytes as u64).max(1);
             let keep = usize::try_from(most).unwrap_or(usize::MAX).saturating_sub(idle.lent);
             let keep = keep.min(idle.chunks.len());
-            let displaced = idle.chunks.split_off(keep);
-            idle.settle(self.0.chunk_bytes);
-            displaced
+            idle.split_off(keep, self.0.chunk_bytes)
         };
         drop(displaced);
         Beside { pool: self.clone(), bytes }
@@ -179,6 +176,14 @@ impl Idle {
         self.lent += usize::from(self.lease.is_none());
         self.settle(chunk_bytes);
         chunk
+    }
+
+    /// Removes all but `keep` chunks. They stay accounted until the result has freed them.
+    fn split_off(&mut self, keep: usize, chunk_bytes: usize) -> (Vec<Box<[u8]>>, Accounted) {
+        let removed = self.chunks.split_off(keep);
+        self.fewest = self.fewest.min(keep);
+        let bytes = if self.lease.is_none() { removed.len() * chunk_bytes } else { 0 };
+        (removed, self.accounted.split(bytes as u64))
     }
 
     fn settle(&mut self, chunk_bytes: usize) {

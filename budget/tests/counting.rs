@@ -4,8 +4,8 @@ use std::alloc::System;
 use std::hint::black_box;
 
 use weir_budget::{
-    CountingAllocator, Holder, Lifetime, Pool, allocated_bytes, batch_counts, peak_unaccounted_bytes,
-    reset_peaks,
+    ChunkPool, CountingAllocator, Holder, Lifetime, Pool, allocated_bytes, batch_counts,
+    peak_unaccounted_bytes, reset_peaks,
 };
 use weir_testkit::WithoutHarness;
 
@@ -16,6 +16,7 @@ static ALLOCATOR: WithoutHarness<CountingAllocator<System>> = WithoutHarness(Cou
 fn only_memory_without_a_lease_is_unaccounted_while_other_threads_split_and_drop_leases() {
     weir_testkit::count_own_allocations!();
     check_unaccounted_peak();
+    check_freed_chunks();
     batch_counts();
     check_unaccounted_peak();
     let before = allocated_bytes();
@@ -31,18 +32,45 @@ fn check_unaccounted_peak() {
     let budget = Pool::new(BYTES, 0).budget("test", Lifetime::Transient, 0, BYTES);
     let allocate = |bytes| black_box(Vec::<u8>::with_capacity(bytes as usize));
     reset_peaks();
-    std::thread::scope(|scope| {
-        let leasing = scope.spawn(|| {
-            for _ in 0..200_000 {
-                let mut lease = budget.try_lease(BYTES, Holder::new("test", 0)).unwrap();
-                drop((allocate(BYTES), lease.split(BYTES)));
-            }
-        });
-        while !leasing.is_finished() {
-            allocate(8);
+    allocate_during(|| {
+        for _ in 0..200_000 {
+            let mut lease = budget.try_lease(BYTES, Holder::new("test", 0)).unwrap();
+            drop((allocate(BYTES), lease.split(BYTES)));
         }
     });
     assert!(peak_unaccounted_bytes() < BYTES / 2, "{}", peak_unaccounted_bytes());
     allocate(BYTES);
     assert!(peak_unaccounted_bytes() >= BYTES);
+}
+
+/// Idle chunks stay accounted until they are freed.
+fn check_freed_chunks() {
+    const BYTES: u64 = 4 << 20;
+    let budget = Pool::new(BYTES, 0).budget("test", Lifetime::Transient, 0, BYTES);
+    let pool = ChunkPool::new();
+    let trim = |pool: &ChunkPool| (0..2).for_each(|_| pool.trim());
+    let displace = |pool: &ChunkPool| drop(pool.beside(BYTES, BYTES));
+    for free in [trim, displace] {
+        reset_peaks();
+        allocate_during(|| {
+            for _ in 0..200 {
+                let lease = budget.try_lease(BYTES, Holder::new("test", 0)).unwrap();
+                let chunks: Vec<_> = (0..BYTES / pool.chunk_bytes() as u64).map(|_| pool.take()).collect();
+                drop((chunks, lease));
+                free(&pool);
+                assert_eq!(pool.idle_bytes(), 0);
+            }
+        });
+        assert!(peak_unaccounted_bytes() < BYTES / 2, "{}", peak_unaccounted_bytes());
+    }
+}
+
+/// Runs `work` on another thread. Meanwhile, this thread's allocations update the peaks.
+fn allocate_during(work: impl FnOnce() + Send) {
+    std::thread::scope(|scope| {
+        let working = scope.spawn(work);
+        while !working.is_finished() {
+            black_box(Vec::<u8>::with_capacity(8));
+        }
+    });
 }

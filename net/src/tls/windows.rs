@@ -18,7 +18,10 @@ pub(super) struct Windows {
 
 impl Windows {
     pub(super) fn take(&self) -> Window {
-        let new = || (self.pool.take(), Accounted::new(self.pool.chunk_bytes() as u64));
+        let new = || {
+            let accounted = Accounted::new(self.pool.chunk_bytes() as u64);
+            (self.pool.take(), accounted)
+        };
         let kept = KEPT.try_with(Cell::take).ok().flatten();
         Window { is_kept: self.are_kept || kept.is_some(), chunk: Some(kept.unwrap_or_else(new)) }
     }
