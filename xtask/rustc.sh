@@ -3,6 +3,6 @@
 # library, but most of them then take far longer to compile than to run.
 case "${CARGO_CRATE_NAME-} $* " in
   weir_budget\ * | weir_doctor\ * | weir_protocol\ * | weir_replication\ * | peer\ *) ;;
-  *\ --test\ * | *\ client/examples/* | *\ storage/examples/*) exec "$@" -C opt-level=0 ;;
+  *\ --test\ * | *\ client/examples/* | *\ crates/storage/examples/*) exec "$@" -C opt-level=0 ;;
 esac
 exec "$@"

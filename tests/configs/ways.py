@@ -23,9 +23,9 @@ class Row:
 
 
 def table(scope):
-    """The configs that are dynamic in Kafka 4.4.0. metadata/tests compares the table with Kafka's jars."""
+    """The configs that are dynamic in Kafka 4.4.0. crates/metadata/tests compares the table with Kafka's jars."""
     rows = {}
-    for line in (brokers.ROOT / f"metadata/src/properties/table/{scope}.txt").read_text().splitlines():
+    for line in (brokers.ROOT / f"crates/metadata/src/properties/table/{scope}.txt").read_text().splitlines():
         if not line.startswith("#"):
             name, kind, default, _, marks, handling, synonyms, *_ = line.split(" | ")
             if not {"ro", "3.9"} & set(marks.split()):

@@ -1,6 +1,6 @@
 """For each row of the doctor's catalog, a real dump that it describes, and the edits of that dump that falsify one of its conditions.
 
-A unit test in doctor/src/catalog fails if a row with conditions is missing here."""
+A unit test in crates/doctor/src/catalog fails if a row with conditions is missing here."""
 
 import re
 from typing import NamedTuple

@@ -188,7 +188,7 @@ def test_fix_1_ends_the_failure(bench, check, finding, load, setup):
 
 @pytest.mark.jvm
 def test_the_code_that_fixes_quote_compiles(test, scratch, check):
-    table = (HERE.parents[1] / "doctor/src/catalog/table.rs").read_text()
+    table = (HERE.parents[1] / "crates/doctor/src/catalog/table.rs").read_text()
     quoted = {re.sub(r"\{\w+\}", "1024", code) for code in re.findall("`(.*?)`", re.sub(r"(?m)^ *//.*", "", table))}
     statements = [context.format(code) for code in quoted for start, context in CONTEXTS.items() if code.startswith(start)]
     check("each quotation has a context", len(statements) == len(quoted) > 0, quoted)

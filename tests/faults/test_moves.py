@@ -1,4 +1,4 @@
-"""Moves between the log directories of a standalone server. storage/tests/storage/moves.rs crashes one at every step."""
+"""Moves between the log directories of a standalone server. crates/storage/tests/storage/moves.rs crashes one at every step."""
 
 import time
 from concurrent.futures import ThreadPoolExecutor

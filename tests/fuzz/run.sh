@@ -16,7 +16,7 @@ for entry in $entries; do
   crate=${entry%%::*} name=${entry##*::fuzz_}
   corpora=("$out/corpus/$crate-$name")
   mkdir -p "${corpora[0]}"
-  for seeds in "${crate#weir_}"/tests/corpus/{,fuzz_}"$name"; do [ ! -d "$seeds" ] || corpora+=("$seeds"); done
+  for seeds in {,crates/}"${crate#weir_}"/tests/corpus/{,fuzz_}"$name"; do [ ! -d "$seeds" ] || corpora+=("$seeds"); done
   WEIR_FUZZ_ENTRY=$entry "$out/$host/debug/weir-fuzz" -max_total_time="$seconds" -timeout=120 \
     -artifact_prefix="$out/$crate-$name-" "${corpora[@]}" >"$out/log" 2>&1 || { tail -40 "$out/log"; echo "FAILED $entry"; exit 1; }
   echo "ok $entry $(grep -a DONE "$out/log")"

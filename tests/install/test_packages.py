@@ -130,7 +130,7 @@ def install_from_git(test, *features):
 def check_without_broker(test, binary):
     for arguments, code in (("server", 2), ("demo", 2), ("plan", 1), ("user create a --offline file", 1)):
         contains(run(test, *arguments.split(), binary=binary, code=code).stderr, "built without the broker")
-    contains(run(test, "doctor", "--verbose", ROOT / "doctor/tests/corpus/heap_dump/00", binary=binary).stdout, "cached by threads")
+    contains(run(test, "doctor", "--verbose", ROOT / "crates/doctor/tests/corpus/heap_dump/00", binary=binary).stdout, "cached by threads")
     run(test, "plan", "--jvm", "--heap", "16g", binary=binary)
     server = Container(test)
     test.run(binary, "produce", "-b", server.bootstrap, "-t", "t", stdin="one\n")

@@ -119,7 +119,7 @@ def test_the_page_of_metrics_is_fresh(test):
 
 def test_every_metric_in_the_code_is_on_the_page(test):
     """Finds a metric that needs a configuration which the test above lacks."""
-    code = "".join(file.read_text("utf-8").partition("#[cfg(test)]")[0] for file in (brokers.ROOT / "broker/src/http").glob("*metrics*.rs"))
+    code = "".join(file.read_text("utf-8").partition("#[cfg(test)]")[0] for file in (brokers.ROOT / "crates/broker/src/http").glob("*metrics*.rs"))
     names, page = set(re.findall(r'"((?:weir|kafka|process)_\w+)"', code)), PAGE.read_text("utf-8")
     check(len(names) > 100, "too few metrics were found:", len(names))
     equal(sorted(name for name in names if f"| `{name}" not in page), [], "metrics that the page lacks")

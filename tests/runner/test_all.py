@@ -88,7 +88,7 @@ def test_a_later_failure_only_sets_the_exit_code(repository, failing):
 
 def test_changed_paths_choose_suites_and_set_ups(repository):
     assert "pytest.sh" not in repository.run("tests/all.sh", "--changed")
-    repository.write("doctor/src/new.rs")
+    repository.write("crates/doctor/src/new.rs")
     calls = repository.run("tests/all.sh", "--changed", "HEAD", "--without", "agent")
     assert all(it in calls for it in (QUICK, "--rest", "tests/doctor/setup.sh", "tests/doctor/test_")), calls
     assert not any(it in calls for it in ("tests/cluster/", "tests/deploy/setup.sh", "tests/deploy/test_", "tests/agent/test_")), calls
@@ -103,7 +103,7 @@ def test_a_changed_page_runs_only_the_tests_of_the_manual(repository):
 
 
 def test_shared_and_unknown_paths_select_all_their_users():
-    for path in ("Cargo.lock", "new/file", "protocol/src/lib.rs", "weir/src/main.rs", "tests/weirtest/kit.py", "tests/tier/setup.sh"):
+    for path in ("Cargo.lock", "new/file", "crates/protocol/src/lib.rs", "weir/src/main.rs", "tests/weirtest/kit.py", "tests/tier/setup.sh"):
         assert changed.selected_by(path) == changed.ALL, path
     assert changed.selected_by("tests/runner/test_all.py") == {"tests/runner/test_all.py"}
     assert changed.selected_by("tests/python/support.py") >= changed.tests("python")
@@ -112,7 +112,7 @@ def test_shared_and_unknown_paths_select_all_their_users():
 
 @pytest.mark.parametrize(("path", "use"), [
     ("agent/pom.xml", r"agent\.(jar|flag)\(|weir-agent"), ("bindings/java/pom.xml", "java_package"),
-    ("bindings/python/pyproject.toml", "python_package"), ("doctor/src/lib.rs", '"doctor"'), ("weir/src/capture/mod.rs", '"capture"')])
+    ("bindings/python/pyproject.toml", "python_package"), ("crates/doctor/src/lib.rs", '"doctor"'), ("weir/src/capture/mod.rs", '"capture"')])
 def test_a_component_selects_the_tests_that_use_it_and_none_of_the_broker(path, use):
     users = {it for it in changed.FILES - changed.tests("runner") if re.search(use, (ROOT / it).read_text())}
     assert users and users <= changed.selected_by(path)

@@ -12,7 +12,7 @@ use crate::schema::{Error, Kind, Message};
 
 /// Writes the seed files for fuzzing the protocol crate.
 pub fn write() -> Result<(), Error> {
-    let dir = generate::root().join("protocol/tests/corpus");
+    let dir = generate::root().join("crates/protocol/tests/corpus");
     let (messages, frames) = (dir.join("fuzz_message"), dir.join("fuzz_record_frame"));
     for dir in [&messages, &frames] {
         fs::create_dir_all(dir).map_err(|e| format!("{}: {e}", dir.display()))?;

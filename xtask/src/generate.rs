@@ -20,7 +20,7 @@ fn read(path: &Path) -> Result<String, Error> {
 
 /// Parses every schema file of the protocol crate.
 pub fn schema_files() -> Result<Vec<SchemaFile>, Error> {
-    let dir = root().join("protocol/schema");
+    let dir = root().join("crates/protocol/schema");
     let entries = fs::read_dir(&dir).map_err(|e| format!("{}: {e}", dir.display()))?;
     let mut files: Vec<PathBuf> = entries.filter_map(|e| Some(e.ok()?.path())).collect();
     files.retain(|p| p.extension().is_some_and(|e| e == "schema"));
@@ -37,7 +37,7 @@ pub fn schema_files() -> Result<Vec<SchemaFile>, Error> {
 /// The formatted source of each generated file, by file name.
 fn sources() -> Result<BTreeMap<String, String>, Error> {
     let schemas = schema_files()?;
-    let tables_dir = root().join("protocol/schema");
+    let tables_dir = root().join("crates/protocol/schema");
     let mut files: BTreeMap<String, String> = BTreeMap::new();
     for file in &schemas {
         files.insert(format!("{}.rs", file.module), emit::module(file));
@@ -73,7 +73,7 @@ fn format(files: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, E
 }
 
 fn target() -> PathBuf {
-    root().join("protocol/src/messages")
+    root().join("crates/protocol/src/messages")
 }
 
 fn committed() -> Vec<String> {
@@ -109,5 +109,5 @@ pub fn check() -> Result<(), Error> {
     if stale.is_empty() {
         return Ok(());
     }
-    Err(format!("stale in protocol/src/messages (run `cargo xtask generate`): {}", stale.join(", ")))
+    Err(format!("stale in crates/protocol/src/messages (run `cargo xtask generate`): {}", stale.join(", ")))
 }

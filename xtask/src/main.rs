@@ -13,7 +13,7 @@ usage: cargo xtask COMMAND
       --ci             only the tests that .ci/run adds: the slow Rust tests and the other process tests
       --rest           only the doc tests and the Rust tests that need a JVM (tests/all.sh sets them up)
       --all            the tests of the quick run, of --ci and of --rest
-  generate [--check]   generate protocol/src/messages from protocol/schema, or check that it is up to date
+  generate [--check]   generate crates/protocol/src/messages from crates/protocol/schema, or check that it is up to date
   corpus               generate the fuzz corpus of the messages
   docs                 generate docs/reference/properties.md
 

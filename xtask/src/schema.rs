@@ -1,4 +1,4 @@
-//! Parses the schema language of `protocol/schema/` (see its README.md). Errors name the file and line.
+//! Parses the schema language of `crates/protocol/schema/` (see its README.md). Errors name the file and line.
 
 use std::collections::HashMap;
 

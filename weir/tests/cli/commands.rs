@@ -316,7 +316,7 @@ fn a_plan_reports_the_properties_that_have_no_effect() {
 fn a_heap_dump_is_accounted_for_and_one_that_cannot_be_read_keeps_no_other_from_it() {
     let dir = tempfile::tempdir().unwrap();
     let (good, bad) = (dir.path().join("heap"), dir.path().join("android"));
-    std::fs::write(&good, include_bytes!("../../../doctor/tests/corpus/heap_dump/00")).unwrap();
+    std::fs::write(&good, include_bytes!("../../../crates/doctor/tests/corpus/heap_dump/00")).unwrap();
     std::fs::write(&bad, b"JAVA PROFILE 1.0.3\0\0\0\0\x04\0\0\0\0\0\0\0\0").unwrap();
     let (good, bad) = (good.to_str().unwrap(), bad.to_str().unwrap());
     let output = weir(&["doctor", good, "--verbose"]);

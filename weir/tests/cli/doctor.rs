@@ -207,7 +207,7 @@ fn a_plan_never_fits_by_defaults_that_replace_given_values() {
 
 #[test]
 fn the_graphs_file_is_announced_leaves_nothing_and_is_not_required() {
-    let dump = concat!(env!("CARGO_MANIFEST_DIR"), "/../doctor/tests/corpus/heap_dump/00");
+    let dump = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/doctor/tests/corpus/heap_dump/00");
     let temporary = folder(&[]);
     let run = |limit: &str, directory: &Path| {
         let script = format!("ulimit -f {limit} && exec \"$0\" doctor --holders --format json \"$1\"");

@@ -12,7 +12,8 @@ pub(super) struct Package {
 
 pub(super) fn packages(root: &Path) -> io::Result<Vec<Package>> {
     let mut packages = Vec::new();
-    for entry in fs::read_dir(root)?.chain(fs::read_dir(root.join("bindings"))?) {
+    let entries = |directory| fs::read_dir(root.join(directory));
+    for entry in entries("")?.chain(entries("bindings")?).chain(entries("crates")?) {
         let parent = entry?.path();
         let directory = Some(parent.join("native")).filter(|it| it.exists()).unwrap_or(parent);
         let manifest = fs::read_to_string(directory.join("Cargo.toml")).unwrap_or_default();
