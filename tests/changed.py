@@ -71,7 +71,6 @@ RULES = {
     r"bindings/python/": PYTHON,
     r"bindings/bridge/": JAVA | PYTHON | {*STEPS},
     r"packaging/|Dockerfile$": tests("compat", "deploy", "examples/compose", "install", "manual", "operate"),
-    r"tests/compat/api/": {QUICK},
     r"tests/compat/": tests("compat", "deploy", "install"),
     r"tests/kafka_suite/": tests("kafka_suite"),
     r"tests/java/memory/": tests("java/memory_option"),

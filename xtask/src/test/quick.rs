@@ -63,7 +63,7 @@ pub(super) const SLOW_RUST_TESTS: &[&str] = &[
 ];
 
 /// The integration tests that the quick run does not compile, because it would run nothing of them.
-pub(super) const OMITTED_TARGETS: [&str; 3] = ["jdk", "real", "released_api"];
+pub(super) const OMITTED_TARGETS: [&str; 2] = ["jdk", "real"];
 
 /// The process tests of the quick run, which cover each main job. An entry is a file or a function below `tests`.
 pub(super) const PROCESS_TESTS: &[&str] = &[
