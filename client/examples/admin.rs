@@ -32,7 +32,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let group = format!("{topic}-readers");
     let offsets: Offsets =
         wanted.iter().map(|(partition, _)| (partition.clone(), OffsetAndMetadata::new(0))).collect();
-    admin.alter_group_offsets(&group, &offsets).await?;
+    for result in admin.alter_group_offsets(&group, &offsets).await?.into_values() {
+        result?;
+    }
 
     let committed = admin.group_offsets(&group).await?;
     for (partition, end) in admin.list_offsets(&wanted, IsolationLevel::ReadUncommitted).await? {

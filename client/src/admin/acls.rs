@@ -1,7 +1,5 @@
 //! Creates, lists and deletes ACLs.
 
-use std::collections::BTreeSet;
-
 use weir_protocol::messages::{
     AclCreation, CreateAclsRequest, DeleteAclsFilter, DeleteAclsRequest, DescribeAclsRequest,
 };
@@ -273,24 +271,9 @@ impl Admin {
         .await
     }
 
-    /// Deletes the ACLs that match any of `filters`, and returns them, sorted.
-    ///
-    /// # Errors
-    /// The first error of [`delete_acls_by_filter`](Self::delete_acls_by_filter); other ACLs may then be deleted.
-    pub async fn delete_acls(&self, filters: &[AclFilter]) -> Result<Vec<Acl>> {
-        let mut deleted = BTreeSet::new();
-        for matched in self.delete_acls_by_filter(filters).await {
-            for (acl, outcome) in matched? {
-                outcome?;
-                deleted.insert(acl);
-            }
-        }
-        Ok(Vec::from_iter(deleted))
-    }
-
     /// Deletes the ACLs that match any of `filters`, and returns a result for each filter, in order. It has the ACLs that the
     /// filter has matched, each with the result of its deletion.
-    pub async fn delete_acls_by_filter(&self, filters: &[AclFilter]) -> Vec<Result<Vec<(Acl, Result<()>)>>> {
+    pub async fn delete_acls(&self, filters: &[AclFilter]) -> Vec<Result<Vec<(Acl, Result<()>)>>> {
         const CONTEXT: &str = "deleting ACLs";
         let outcomes = &Outcomes::new(0..filters.len(), &[]);
         let attempt = |pending: Vec<usize>| async move {

@@ -72,21 +72,11 @@ impl Admin {
     }
 
     /// Commits offsets for a group that has no members, creating the group if necessary. The offsets are not compared with
-    /// the partitions' logs.
-    ///
-    /// # Errors
-    /// The first error of [`alter_group_offsets_by_partition`](Self::alter_group_offsets_by_partition); the offsets of the
-    /// other partitions may then be committed.
-    pub async fn alter_group_offsets(&self, group_id: &str, offsets: &Offsets) -> Result<()> {
-        all(self.alter_group_offsets_by_partition(group_id, offsets).await?).map(drop)
-    }
-
-    /// As [`alter_group_offsets`](Self::alter_group_offsets), with each partition's result, such as `UNKNOWN_MEMBER_ID` while
-    /// the group has members.
+    /// the partitions' logs. Returns each partition's result, such as `UNKNOWN_MEMBER_ID` while the group has members.
     ///
     /// # Errors
     /// `UNKNOWN_TOPIC_OR_PARTITION` or a negative offset, among others. After an outer error, nothing is committed.
-    pub async fn alter_group_offsets_by_partition(
+    pub async fn alter_group_offsets(
         &self,
         group_id: &str,
         offsets: &Offsets,
@@ -112,19 +102,10 @@ impl Admin {
         Ok(self.at_coordinator_by_partition(group_id, operation, &partitions, attempt).await)
     }
 
-    /// Deletes a group's committed offsets of `partitions` (KIP-496).
-    ///
-    /// # Errors
-    /// The first error of [`delete_group_offsets_by_partition`](Self::delete_group_offsets_by_partition); the offsets of the
-    /// other partitions may then be deleted.
-    pub async fn delete_group_offsets(&self, group_id: &str, partitions: &[TopicPartition]) -> Result<()> {
-        all(self.delete_group_offsets_by_partition(group_id, partitions).await).map(drop)
-    }
-
     /// Deletes a group's committed offsets of `partitions` (KIP-496), and returns each partition's result. The usual errors are
     /// `GROUP_ID_NOT_FOUND`, `UNKNOWN_TOPIC_OR_PARTITION`, `GROUP_SUBSCRIBED_TO_TOPIC` while a member subscribes to the topic,
     /// and [`Error::Unsupported`] before Kafka 2.4.
-    pub async fn delete_group_offsets_by_partition(
+    pub async fn delete_group_offsets(
         &self,
         group_id: &str,
         partitions: &[TopicPartition],

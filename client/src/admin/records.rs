@@ -8,7 +8,7 @@ use weir_protocol::messages::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 
-use super::outcomes::{ByPartition, all, in_order};
+use super::outcomes::{ByPartition, in_order};
 use super::{Admin, check};
 use crate::cluster::{Address, Metadata};
 use crate::partition::by_topic;
@@ -37,25 +37,13 @@ impl SeenLog {
 type Deletions = BTreeMap<TopicPartition, (i64, SeenLog)>;
 
 impl Admin {
-    /// Deletes each partition's records before its offset, and returns the new log start offsets.
-    ///
-    /// # Errors
-    /// The first error of [`delete_records_by_partition`](Self::delete_records_by_partition); records of the other partitions
-    /// may then be deleted.
-    pub async fn delete_records(
-        &self,
-        before: &[(TopicPartition, i64)],
-    ) -> Result<BTreeMap<TopicPartition, i64>> {
-        all(self.delete_records_by_partition(before).await?)
-    }
-
     /// Deletes each partition's records before its offset, and returns each partition's new log start offset or its error, such
     /// as `OFFSET_OUT_OF_RANGE` beyond the high watermark or `POLICY_VIOLATION` for a compacted topic. After
     /// [`Error::Timeout`], the partition's records may be deleted or not.
     ///
     /// # Errors
     /// `UNKNOWN_TOPIC_OR_PARTITION` or a negative offset, among others. After an outer error, nothing is deleted.
-    pub async fn delete_records_by_partition(
+    pub async fn delete_records(
         &self,
         before: &[(TopicPartition, i64)],
     ) -> Result<BTreeMap<TopicPartition, Result<i64>>> {
@@ -69,7 +57,7 @@ impl Admin {
         self.delete_seen_records(&deletions).await
     }
 
-    /// As [`Self::delete_records_by_partition`], but each attempt first checks that the leader still has the log that was seen.
+    /// As [`Self::delete_records`], but each attempt first checks that the leader still has the log that was seen.
     #[doc(hidden)]
     pub async fn delete_seen_records(&self, deletions: &Deletions) -> Result<ByPartition<i64>> {
         // A negative offset is rejected: the broker takes -1 to mean all records, but it is also a common value for an

@@ -1,5 +1,6 @@
 //! The admin client against a real broker.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use weir_client::{
@@ -17,6 +18,11 @@ fn code<T: std::fmt::Debug>(outcome: Result<T>) -> ErrorCode {
         Err(Error::Broker { code, .. }) => code,
         other => panic!("expected a broker's error, got {other:?}"),
     }
+}
+
+/// The value of each partition, or the first error.
+fn all<T>(results: BTreeMap<TopicPartition, Result<T>>) -> Result<Vec<T>> {
+    results.into_values().collect()
 }
 
 async fn wait_for_config(admin: &Admin, resource: &ConfigResource, name: &str, own_value: Option<&str>) {
@@ -157,7 +163,7 @@ async fn a_groups_offsets_are_altered_and_deleted() {
     let mut annotated = OffsetAndMetadata::new(7);
     annotated.metadata = "checkpoint".to_owned();
     let mut offsets = Offsets::from([(partition(0), OffsetAndMetadata::new(5)), (partition(1), annotated)]);
-    admin.alter_group_offsets(&group, &offsets).await.unwrap();
+    admin.alter_group_offsets(&group, &offsets).await.and_then(all).unwrap();
     let beyond = Offsets::from([0, 2].map(|index| (partition(index), OffsetAndMetadata::new(9))));
     assert_eq!(code(admin.alter_group_offsets(&group, &beyond).await), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
     assert_eq!(admin.group_offsets(&group).await.unwrap(), offsets);
@@ -169,7 +175,7 @@ async fn a_groups_offsets_are_altered_and_deleted() {
         admin.list_groups().await.unwrap().into_iter().find(|listed| listed.group_id == group).unwrap();
     assert_eq!(listed.state.as_deref(), Some("Empty"));
 
-    admin.delete_group_offsets(&group, &[partition(0)]).await.unwrap();
+    all(admin.delete_group_offsets(&group, &[partition(0)]).await).unwrap();
     offsets.remove(&partition(0));
     assert_eq!(admin.group_offsets(&group).await.unwrap(), offsets);
     admin.delete_group(&group).await.unwrap();
@@ -209,8 +215,11 @@ async fn deleting_records_moves_the_earliest_offset() {
     };
     assert_eq!(offset(OffsetSpec::Timestamp(1061)).await, Some(7));
     assert_eq!(offset(OffsetSpec::Timestamp(2000)).await, None);
-    assert_eq!(code(admin.delete_records(&[(partition.clone(), 11)]).await), ErrorCode::OFFSET_OUT_OF_RANGE);
-    assert_eq!(admin.delete_records(&[(partition.clone(), 4)]).await.unwrap()[&partition], 4);
+    assert_eq!(
+        code(admin.delete_records(&[(partition.clone(), 11)]).await.and_then(all)),
+        ErrorCode::OFFSET_OUT_OF_RANGE
+    );
+    assert_eq!(admin.delete_records(&[(partition.clone(), 4)]).await.and_then(all).unwrap(), [4]);
     assert_eq!((offset(OffsetSpec::Earliest).await, offset(OffsetSpec::Latest).await), (Some(4), Some(10)));
 }
 
@@ -235,9 +244,12 @@ async fn an_active_group_is_described_and_protected(protocol: GroupProtocol, gro
     );
     assert_eq!(member.epoch.is_some(), group_type == "consumer");
     let offsets = Offsets::from([(partitions[0].clone(), OffsetAndMetadata::new(0))]);
-    assert_eq!(code(admin.alter_group_offsets(&group, &offsets).await), ErrorCode::UNKNOWN_MEMBER_ID);
     assert_eq!(
-        code(admin.delete_group_offsets(&group, &partitions).await),
+        code(admin.alter_group_offsets(&group, &offsets).await.and_then(all)),
+        ErrorCode::UNKNOWN_MEMBER_ID
+    );
+    assert_eq!(
+        code(all(admin.delete_group_offsets(&group, &partitions).await)),
         ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC
     );
     assert_eq!(code(admin.delete_group(&group).await), ErrorCode::NON_EMPTY_GROUP);

@@ -121,7 +121,8 @@ async fn kafka_2_1_gets_its_own_defaults_and_no_lossy_config_change() {
         .await
         .unwrap_err();
     assert!(matches!(&error, Error::Unsupported(reason) if reason.contains("Kafka 2.3")), "{error}");
-    let error = admin.delete_group_offsets("g", &[TopicPartition::new("t", 0)]).await.unwrap_err();
+    let mut results = admin.delete_group_offsets("g", &[TopicPartition::new("t", 0)]).await;
+    let error = results.pop_first().unwrap().1.unwrap_err();
     assert!(matches!(error, Error::Unsupported(_)), "{error}");
 }
 
@@ -255,7 +256,11 @@ async fn records_are_deleted_at_each_partitions_current_leader() {
     }
     assert_eq!(cluster.count(ApiKey::DeleteRecords), 0);
     let before = [(partition(0), 5), (partition(1), 7)];
-    assert_eq!(admin.delete_records(&before).await.unwrap(), before.into());
+    let results = admin.delete_records(&before).await.unwrap();
+    assert_eq!(
+        Vec::from_iter(results.into_iter().map(|(partition, start)| (partition, start.unwrap()))),
+        before
+    );
 }
 
 #[tokio::test]
@@ -307,7 +312,7 @@ async fn a_failing_leader_hides_no_result_of_the_others() {
         wait_until("the deletion is retried", || cluster.count(ApiKey::DeleteRecords) > 3).await;
         advance(timeout).await;
     };
-    let (outcomes, ()) = tokio::join!(admin.delete_records_by_partition(&before), expire);
+    let (outcomes, ()) = tokio::join!(admin.delete_records(&before), expire);
     let outcomes = Vec::from_iter(outcomes.unwrap().into_values());
     let is_expected = matches!(
         outcomes[..],
@@ -339,7 +344,7 @@ async fn calls_survive_the_loss_of_a_broker_and_can_be_spawned() {
             admin.list_offsets(&[(partition.clone(), OffsetSpec::Latest)], IsolationLevel::default()).await?;
         let offsets =
             [(partition.clone(), weir_client::OffsetAndMetadata::new(listed[&partition].offset))].into();
-        admin.alter_group_offsets("g", &offsets).await?;
+        admin.alter_group_offsets("g", &offsets).await?.remove(&partition).unwrap()?;
         assert_eq!(admin.group_offsets("g").await?, offsets);
         assert_eq!(admin.describe_topic("t").await?.partitions[0].leader, Some(1));
         admin.describe_cluster().await

@@ -260,7 +260,7 @@ impl Arguments {
             filters = found.into_iter().map(AclFilter::from).collect();
         }
         let mut removed = BTreeSet::new();
-        for (filter, matched) in filters.iter().zip(admin.delete_acls_by_filter(&filters).await) {
+        for (filter, matched) in filters.iter().zip(admin.delete_acls(&filters).await) {
             let matched = matched.map_err(|error| format!("{}: {error}", filter_text(filter)).into());
             for (acl, outcome) in report.note(matched).unwrap_or_default() {
                 let outcome = outcome.map_err(|error| format!("{}: {error}", row(&acl).join(" ")).into());

@@ -9,7 +9,10 @@ use weir_metadata::properties::{Handling, Scope, properties};
 fn sources() -> (String, String) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut waiting: Vec<PathBuf> =
-        ["crates/metadata/src", "crates/net/src", "crates/broker/src", "weir/src"].map(|dir| root.join(dir)).into_iter().collect();
+        ["crates/metadata/src", "crates/net/src", "crates/broker/src", "weir/src"]
+            .map(|dir| root.join(dir))
+            .into_iter()
+            .collect();
     let (mut keys, mut rest) = (String::new(), String::new());
     while let Some(dir) = waiting.pop() {
         for entry in std::fs::read_dir(dir).unwrap() {

@@ -255,7 +255,7 @@ async fn delete_offsets(
     report: &mut Report,
 ) {
     let mut by_failure: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for (partition, outcome) in admin.delete_group_offsets_by_partition(group, partitions).await {
+    for (partition, outcome) in admin.delete_group_offsets(group, partitions).await {
         let failure = outcome.err().map(|error| match error.code() {
             Some(code @ ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC) => {
                 format!("group {group:?} still reads topic {topic:?}: {code}; {STOP_CONSUMERS}")

@@ -179,7 +179,7 @@ impl ResetArgs {
         if self.execute {
             let offsets =
                 plan.iter().map(|(partition, offset)| (partition.clone(), OffsetAndMetadata::new(*offset)));
-            outcomes = admin.alter_group_offsets_by_partition(id, &offsets.collect()).await?;
+            outcomes = admin.alter_group_offsets(id, &offsets.collect()).await?;
         }
         let change = |(partition, offset)| {
             let new = outcomes.remove(&partition).unwrap_or(Ok(())).map(|()| offset).map_err(Into::into);
