@@ -198,8 +198,4 @@ rack=$(rack)
 [ -z "$rack" ] || properties+=(--override "broker.rack=$rack")
 name_volume
 
-[[ $(weir server --help) != *--container-limit* ]] || exec weir server "${properties[@]}" --container-limit "$MEMORY_LIMIT_BYTES"
-# The server of weir 0.3.0 does not have that option.
-plan=$(weir plan "${properties[@]}" --container-limit "$MEMORY_LIMIT_BYTES" --format json)
-budget=$(sed -n 's/^  "limit_bytes": \([0-9]*\).*/\1/p' <<<"$plan")
-exec weir server "${properties[@]}" --override "memory.budget.bytes=$budget"
+exec weir server "${properties[@]}" --container-limit "$MEMORY_LIMIT_BYTES"
