@@ -32,7 +32,7 @@ def test_values_and_units(test):
     for setting, code, advice in [
         ("memory.budget.bytes=1.5GiB", 1, "write 1536MiB"),
         ("memory.budget.bytes=0.5g", 1, "write 512MiB"),
-        ("memory.budget.bytes=64MB", 1, "write 64MiB"),
+        ("message.max.bytes=64MB", 1, "write 64MiB"),
         ("memory.budget.bytes=99999999999999999999", 1, "must be within"),
         ("message.max.bytes=1,000,000", 1, "without separators"),
         ("num.partitions=3 # three", 1, "a comment after it"),

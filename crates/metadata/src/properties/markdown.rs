@@ -20,7 +20,8 @@ a custom remote log metadata manager, or ZooKeeper on other hosts. (ZooKeeper on
 ignored with a warning.) All other properties are accepted, and the startup log reports those that have no effect. An
 unknown name causes a warning that suggests the closest known one.
 
-Sizes accept the units `KiB`, `MiB`, `GiB` and `TiB`; weir's own properties also accept `K`, `M` and `G`, which are binary too.
+Sizes accept the units `KiB`, `MiB`, `GiB` and `TiB`; weir's own properties, its commands, its consumers and the agent also accept `K`, `M`, `G` and `T`,
+which are binary too, and `KB`, `MB`, `GB` and `TB`, which count in powers of 1,000.
 `--override name=value` takes precedence over the file. A standalone
 server keeps one replica of each partition: replication factors above 1 in the file become 1, `min.insync.replicas` is
 capped at 1, and the startup log reports both. \"In a cluster\" marks properties that only a
