@@ -436,7 +436,8 @@ def test_admin_commands_name_the_cause_of_a_failed_connection(t):
     topic(*with_file, "-X", "request.timeout.ms=60000")
     equal(topic.stderr, 'weir: warning: ignoring unknown property "linger.ms"\n', "the warning")
     for content, text in [(b"security.protocol=SASL_SSL", "SASL"), (b"\xef\xbb\xbfsecurity.protocol=SSL", "TLS"),
-                          ("security.protocol=SSL".encode("utf-16"), "UTF-16"), (b"ssl.key.password=hunter2", "TLS"),
+                          ("security.protocol=SSL".encode("utf-16"), "TLS"), ("security.protocol=SSL".encode("utf-16-le"), "plain text"),
+                          (b"ssl.key.password=hunter2", "TLS"),
                           (b"sasl.jaas.config=x \\\n password=hunter2", "SASL"), (b"#" * (2 << 20), "larger than 1 MiB")]:
         file.write_bytes(content)
         topic.fails(text, *with_file, "-b", t.bootstrap)

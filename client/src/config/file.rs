@@ -20,12 +20,21 @@ impl ClientConfig {
         let name = name.to_ascii_lowercase();
         ["security", "ssl", "sasl", "tls"].iter().any(|word| name.contains(word))
     }
+
+    /// The names and values in a properties file, for weir's commands.
+    ///
+    /// # Errors
+    /// Why the file cannot be used, without its path.
+    #[doc(hidden)]
+    pub fn read_properties(path: &Path) -> Result<BTreeMap<String, String>, String> {
+        parse(&read(path)?)
+    }
 }
 
 /// Passes each property of the file to `set`.
 pub(crate) fn load(path: &Path, mut set: impl FnMut(&str, &str) -> Result<()>) -> Result<()> {
     let invalid = |reason: String| Error::config("properties file", format!("{path:?}: {reason}"));
-    let properties = read(path).and_then(|bytes| parse(&bytes)).map_err(invalid)?;
+    let properties = ClientConfig::read_properties(path).map_err(invalid)?;
     // `config.providers` is rejected, because an unresolved reference such as ${file:...} would be sent as the password.
     if properties.get("config.providers").is_some_and(|names| !names.trim().is_empty()) {
         return Err(invalid(
@@ -49,16 +58,13 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, String> {
     match File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)) {
         Ok(count) if count as u64 > MAX_FILE_BYTES => Err("it is larger than 1 MiB".to_owned()),
         Ok(_) => Ok(bytes),
-        Err(error) => Err(format!("cannot read it: {error}")),
+        Err(error) => Err(error.to_string()),
     }
 }
 
 /// Parses a properties file; the last value of each name wins. Errors quote nothing from it, because any line may hold a
 /// password.
 pub(crate) fn parse(bytes: &[u8]) -> Result<BTreeMap<String, String>, String> {
-    if bytes.contains(&0) {
-        return Err("it is binary or UTF-16; save it as plain text".to_owned());
-    }
     let mut properties = BTreeMap::new();
     PropertiesIter::new(rewrite_properties(bytes).as_bytes())
         .read_into(|name, value| drop(properties.insert(name, value)))
@@ -68,7 +74,11 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<BTreeMap<String, String>, String> {
                 error.line_number().unwrap_or(0)
             )
         })?;
-    Ok(properties)
+    // Such names would be ignored as unknown, and with them the security settings.
+    match properties.keys().any(|name| name.contains('\0')) {
+        true => Err("a property's name has a NUL character; save the file as plain text".to_owned()),
+        false => Ok(properties),
+    }
 }
 
 #[cfg(test)]
@@ -81,6 +91,7 @@ mod tests {
             (&b"a=p\xe4"[..], "pä"),
             (b"a=Stra\xc3\x9fe\x80", "Stra\u{c3}\u{9f}e\u{80}"),
             (b"\xef\xbb\xbfa=\xc3\xa4", "\u{c3}\u{a4}"),
+            (b"\xff\xfea\0=\0\xac\x20", "€"),
             (b"# C:\\users\\\r\na=\\ud83d\\ude00\\\\ud83d", "\u{1f600}\\ud83d"),
             (b"a=1\\\r\n \t\xa0#2\\", "1\u{a0}#2"),
         ] {

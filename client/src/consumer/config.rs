@@ -25,7 +25,7 @@ impl Value for OffsetReset {
     fn parse(text: &str) -> Result<Self, String> {
         if let Some(duration) = text.strip_prefix("by_duration:") {
             let expected = || "by_duration: with an ISO 8601 duration such as P1DT12H".to_owned();
-            return iso_duration(duration).map(Self::ByDuration).ok_or_else(expected);
+            return weir_protocol::java::parse_duration(duration).map(Self::ByDuration).ok_or_else(expected);
         }
         // Accept librdkafka's synonyms for the values of `auto.offset.reset`.
         let text = match text {
@@ -36,17 +36,6 @@ impl Value for OffsetReset {
         };
         one_of(text, &[("earliest", Self::Earliest), ("latest", Self::Latest), ("none", Self::None)])
     }
-}
-
-/// Parses an ISO 8601 duration of whole days, hours, minutes and seconds.
-fn iso_duration(text: &str) -> Option<Duration> {
-    let pattern =
-        regex::Regex::new(r"^P(?:([0-9]+)D)?(?:T(?:([0-9]+)H)?(?:([0-9]+)M)?(?:([0-9]+)S)?)?$").ok()?;
-    let parts = pattern.captures(text).filter(|_| !text.ends_with(['P', 'T']))?;
-    let seconds = parts.iter().skip(1).zip([86_400, 3600, 60, 1]).try_fold(0, |sum, (part, unit)| {
-        Some(sum + unit * u64::from(part.map_or(Ok(0), |part| part.as_str().parse::<u32>()).ok()?))
-    })?;
-    Some(Duration::from_secs(seconds))
 }
 
 /// What `poll` does at its timeout when records that the application holds leave no memory for more.

@@ -108,7 +108,7 @@ async fn the_files_of_msk_name_the_missing_token_and_work_with_one() {
 fn a_file_that_cannot_be_used_names_the_cause_and_changes_nothing() {
     for (content, cause) in [
         (&b"client.id=a\nsasl.password=canary\\u12"[..], "line 2"),
-        (b"\xff\xfea\0=\0", "UTF-16"),
+        (b"a\0=\0", "plain text"),
         (b"client.id=a\nssl.nonsense=canary", "ssl.nonsense"),
         (b"config.providers=file", "config.providers"),
         (b"client.id=a\nrequest.timeout.ms=soon", "request.timeout.ms"),

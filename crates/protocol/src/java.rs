@@ -1,5 +1,18 @@
 //! Functions of Java and of Kafka's Java code whose results clients and brokers must reproduce exactly. Input is untrusted.
 
+use std::time::Duration;
+
+use encoding_rs::mem::decode_latin1;
+use encoding_rs::{Encoding, UTF_8};
+use jiff::SpanRelativeTo;
+use jiff::fmt::temporal::SpanParser;
+
+/// Parses an ISO 8601 duration that is not negative, such as `P1DT12H` or `PT0.5S`. Like `Duration.parse`, it refuses months and years.
+pub fn parse_duration(text: &str) -> Option<Duration> {
+    let span = SpanParser::new().parse_span(text).ok()?;
+    span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?.try_into().ok()
+}
+
 /// Trims like Java's `String.trim`. Rust's `trim` also removes Unicode white space, and would give another name or path than
 /// Kafka's.
 pub fn trim(text: &str) -> &str {
@@ -28,8 +41,12 @@ pub fn murmur2(bytes: &[u8]) -> u32 {
 /// The parser has no ISO 8859-1, so the result is UTF-8 with a byte order mark. The parser would also refuse surrogate
 /// pairs and a `\u` in a comment, strip more from a continued line, and lose a last line that ends with a backslash.
 pub fn rewrite_properties(bytes: &[u8]) -> String {
-    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    let text = String::from_iter(bytes.iter().copied().map(char::from)).replace("\r\n", "\n");
+    // Java reads no byte order mark. After that of UTF-8, the bytes keep Java's meaning, so that a password stays the same.
+    let text = match Encoding::for_bom(bytes).unwrap_or((UTF_8, 0)) {
+        (encoding, mark_bytes) if encoding == UTF_8 => decode_latin1(&bytes[mark_bytes..]),
+        (encoding, _) => encoding.decode(bytes).0,
+    };
+    let text = text.replace("\r\n", "\n");
     let (mut rewritten, mut is_continued) = (String::from('\u{feff}'), false);
     for line in text.split(['\r', '\n']) {
         let mut rest = line.trim_start_matches([' ', '\t', '\x0c']);

@@ -7,12 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use clap::Args;
+use encoding_rs_io::DecodeReaderBytesBuilder;
 use weir_client::{ClientConfig, Error};
 use weir_metadata::properties::{Origin, PropertySet};
-
-/// The size limit of a client properties file. Such a file is small, so the limit catches a wrong path, such as that of a
-/// log segment.
-const MAX_PROPERTIES_BYTES: u64 = 1 << 20;
 
 /// The address of a `weir server` without properties.
 const DEFAULT_ADDRESS: &str = "127.0.0.1:9092";
@@ -176,27 +173,22 @@ pub(crate) fn name_value(text: &str) -> Result<(String, String), String> {
 
 /// The names and values in a Java properties file.
 pub(crate) fn read_properties(path: &Path) -> Result<Vec<(String, String)>, String> {
-    let properties = PropertySet::parse(&read_text(path, MAX_PROPERTIES_BYTES)?)
-        .map_err(|error| format!("cannot read {path:?}: {error}"))?;
-    Ok(properties.iter().map(|(name, setting)| (name.to_owned(), setting.value.clone())).collect())
+    let properties = ClientConfig::read_properties(path);
+    properties.map(Vec::from_iter).map_err(|reason| format!("cannot read {path:?}: {reason}"))
 }
 
-/// The content of a text file, without a byte order mark.
-pub(crate) fn read_text(path: &Path, limit_bytes: u64) -> Result<Vec<u8>, String> {
+/// The content of a text file, which is UTF-8 unless it has the byte order mark of UTF-16.
+pub(crate) fn read_text(path: &Path, limit_bytes: u64) -> Result<String, String> {
     let failed = |reason: &dyn std::fmt::Display| format!("cannot read {path:?}: {reason}");
-    let mut bytes = Vec::new();
-    (File::open(path).and_then(|file| file.take(limit_bytes + 1).read_to_end(&mut bytes)))
-        .map_err(|error| failed(&error))?;
-    if bytes.len() as u64 > limit_bytes {
-        return Err(failed(&format_args!("it is larger than {} MiB", limit_bytes >> 20)));
+    let mut file = File::open(path).map_err(|error| failed(&error))?.take(limit_bytes + 1);
+    // Invalid UTF-8 is an error, because a replacement character would change a password or a name.
+    let text = io::read_to_string(
+        DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(&mut file),
+    );
+    match file.limit() {
+        0 => Err(failed(&format_args!("it is larger than {} MiB", limit_bytes >> 20))),
+        _ => text.map_err(|error| failed(&error)),
     }
-    if bytes.contains(&0) {
-        return Err(failed(&"it is binary or UTF-16; save it as plain text"));
-    }
-    if bytes.starts_with(b"\xef\xbb\xbf") {
-        bytes.drain(..3);
-    }
-    Ok(bytes)
 }
 
 /// Writes one line to standard error.

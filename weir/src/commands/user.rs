@@ -187,7 +187,7 @@ impl Create {
 
     fn password(&self) -> Result<String, String> {
         let text = match (&self.password_file, &self.password_env) {
-            (Some(path), _) => file_password(path)?,
+            (Some(path), _) => read_text(path, 1 << 20)?,
             (_, Some(name)) => std::env::var(name)
                 .map_err(|_| format!("the environment variable {name:?} is not set, or not UTF-8"))?,
             _ if io::stdin().is_terminal() => prompt()?,
@@ -200,10 +200,6 @@ impl Create {
         }
         Ok(text.to_owned())
     }
-}
-
-fn file_password(path: &Path) -> Result<String, String> {
-    String::from_utf8(read_text(path, 1 << 20)?).map_err(|_| format!("{path:?} is not UTF-8"))
 }
 
 fn read_line() -> io::Result<String> {

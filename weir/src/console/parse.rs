@@ -5,6 +5,7 @@ use std::io::{BufRead, Read};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use encoding_rs::{Encoding, UTF_8};
 use serde_json::{Map, Value};
 
 use super::flag;
@@ -105,13 +106,12 @@ impl Parser {
 
     /// The first line of the input without its byte order mark. UTF-16 is refused, because its lines do not end with one byte.
     pub(crate) fn without_bom<'a>(&self, line: &'a [u8]) -> Result<&'a [u8], String> {
-        match line {
-            _ if self.keeps_bytes => Ok(line),
-            [0xef, 0xbb, 0xbf, rest @ ..] => Ok(rest),
-            [0xff, 0xfe, _, 0, ..] | [0xfe, 0xff, 0, ..] if self.line_separator == b"\n" => Err(
+        match Encoding::for_bom(line).filter(|_| !self.keeps_bytes) {
+            None => Ok(line),
+            Some((encoding, mark_bytes)) if encoding == UTF_8 => Ok(&line[mark_bytes..]),
+            Some(_) => Err(
                 "the input is UTF-16; convert it with iconv -f UTF-16 -t UTF-8, or send it as it is with --keep-bytes".to_owned(),
             ),
-            _ => Ok(line),
         }
     }
 

@@ -204,8 +204,8 @@ fn value_of(name: &str, property: &str, value: &OsStr) -> Result<String, String>
     }
     // Leave the cause out of the error message: it would repeat the path, and the variable may hold the password itself by
     // mistake.
-    let text = read_text(&path, MAX_PASSWORD_BYTES).ok().and_then(|bytes| String::from_utf8(bytes).ok());
-    let text = text.ok_or_else(|| format!("it must name a readable text file in {SECRETS_DIR}"))?;
+    let text = read_text(&path, MAX_PASSWORD_BYTES)
+        .map_err(|_| format!("it must name a readable text file in {SECRETS_DIR}"))?;
     Ok(text.trim_end_matches('\n').to_owned())
 }
 

@@ -42,7 +42,7 @@ fn real(dir: &str) -> PathBuf {
 }
 
 fn meta_properties(dir: &str) -> Option<Vec<u8>> {
-    read_text(&Path::new(dir).join(META_PROPERTIES), 1 << 20).ok()
+    read_text(&Path::new(dir).join(META_PROPERTIES), 1 << 20).ok().map(String::into_bytes)
 }
 
 fn not_applied(variable: &Variable, reason: &str) -> Note {

@@ -111,7 +111,7 @@ impl AllowedPaths {
         if self.needs_regular_file && path.metadata().is_ok_and(|it| !it.is_file()) {
             return Err(format!("{path:?} is not a regular file"));
         }
-        String::from_utf8(read_text(path, MAX_FILE_BYTES)?).map_err(|_| format!("{path:?} is not UTF-8"))
+        read_text(path, MAX_FILE_BYTES)
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use java_properties::{LineContent, PropertiesIter};
 
-use super::{Release, java};
+use super::Release;
 use crate::MetadataError;
 
 /// Pairs of an older property name and the newer name that the embedded settings use.
@@ -82,7 +82,7 @@ impl PropertySet {
     /// [`MetadataError::MalformedFile`] with the line.
     pub fn parse(bytes: &[u8]) -> Result<Self, MetadataError> {
         let mut set = Self::new();
-        for line in PropertiesIter::new(&*java::for_parser(bytes)) {
+        for line in PropertiesIter::new(weir_protocol::java::rewrite_properties(bytes).as_bytes()) {
             let line = line.map_err(|error| MetadataError::MalformedFile {
                 line: error.line_number().unwrap_or(0),
                 reason: error.to_string(),

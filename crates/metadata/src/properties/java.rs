@@ -1,8 +1,5 @@
 //! Parses property text as Java does, where Rust or the properties parser would differ. Input is untrusted.
 
-use std::borrow::Cow;
-
-use weir_protocol::java::rewrite_properties;
 pub(super) use weir_protocol::java::trim;
 
 /// The code point of the digit zero in each script whose decimal digits Java's `Character.digit(char, 10)` accepts.
@@ -17,7 +14,8 @@ pub(super) fn split_list(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(|element| element.trim_matches(|c| matches!(c, ' ' | '\t'..='\r')))
 }
 
-/// `Long.parseLong`, which also takes the digits of other scripts, such as full-width ones.
+/// `Long.parseLong`, which also takes the digits of other scripts, such as full-width ones. Kafka's controller stores
+/// such a config as it was typed, and a broker must apply the same value.
 pub(super) fn parse_long(text: &str) -> Option<i64> {
     let in_ascii = |c: char| {
         ZEROS.iter().find_map(|zero| char::from_digit(u32::from(c).checked_sub(*zero)?, 10)).unwrap_or(c)
@@ -33,13 +31,4 @@ pub(super) fn parse_double(text: &str) -> Option<f64> {
         _ => Some(text.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(text)).filter(is_numeric)?,
     };
     number.parse::<f64>().ok().map(|number| number.clamp(f64::MIN, f64::MAX))
-}
-
-/// Rewrites a properties file so that the parser reads it as `Properties.load` does, with the same line numbers.
-pub(super) fn for_parser(bytes: &[u8]) -> Cow<'_, [u8]> {
-    // Pass a UTF-16 file to the parser unchanged, because Java cannot read such a file at all.
-    if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") {
-        return bytes.into();
-    }
-    rewrite_properties(bytes).into_bytes().into()
 }

@@ -37,8 +37,6 @@ pub(super) enum ConfigError {
     JaasProperty(SyntaxError),
     #[error("the JAAS file {path:?}, {error}")]
     JaasFile { path: String, error: SyntaxError },
-    #[error("the JAAS file {0:?} is not UTF-8")]
-    JaasFileNotUtf8(String),
     #[error(transparent)]
     File(#[from] FileError),
     #[error("{} needs username and password in sasl.jaas.config, or sasl.username and sasl.password", .0.name())]

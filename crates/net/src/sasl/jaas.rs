@@ -10,6 +10,8 @@ use super::{Mechanism, Secret};
 use crate::file::read_file;
 use crate::java::JvmOptions;
 
+use zeroize::Zeroizing;
+
 const MAX_FILE_BYTES: usize = 1 << 20;
 
 /// One login module with its options.
@@ -78,7 +80,7 @@ pub fn parse_sections(text: &str) -> Result<Sections, String> {
 }
 
 fn sections_of(text: &str) -> Result<Sections, SyntaxError> {
-    let mut parser = Parser { text, rest: text.trim_start_matches('\u{feff}') };
+    let mut parser = Parser { text, rest: text };
     let mut sections = Sections::new();
     while !parser.is_at_end()? {
         let name = parser.value("a section name")?;
@@ -112,8 +114,8 @@ pub(super) fn read_sections(path: Option<&str>) -> Result<Option<Sections>, Conf
         .property("java.security.auth.login.config")
         .map(|(_, path)| path.trim_start_matches('=').trim_start_matches("file:"));
     let Some(path) = path.or(named) else { return Ok(None) };
-    let text = String::from_utf8(read_file(Path::new(path), MAX_FILE_BYTES)?);
-    let text = Secret::from(text.map_err(|_| ConfigError::JaasFileNotUtf8(path.to_owned()))?);
+    let bytes = Zeroizing::new(read_file(Path::new(path), MAX_FILE_BYTES)?);
+    let text = Secret::from(encoding_rs::UTF_8.decode(&bytes).0.into_owned());
     sections_of(text.expose())
         .map(Some)
         .map_err(|error| ConfigError::JaasFile { path: path.to_owned(), error })

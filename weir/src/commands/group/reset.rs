@@ -113,8 +113,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), String> {
 
 fn read_plans(path: &Path, is_single: bool) -> Result<csv::Plans, String> {
     let failed = |reason: &str| format!("cannot use {path:?}: {reason}");
-    let text = String::from_utf8(read_text(path, MAX_CSV_BYTES)?).map_err(|_| failed("it is not UTF-8"))?;
-    let plans = csv::parse(&text).map_err(|reason| failed(&reason))?;
+    let plans = csv::parse(&read_text(path, MAX_CSV_BYTES)?).map_err(|reason| failed(&reason))?;
     if plans.is_empty() {
         return Err(failed("it has no offsets"));
     }

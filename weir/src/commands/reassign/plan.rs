@@ -30,7 +30,8 @@ pub(super) struct Document {
 }
 
 pub(super) fn read(path: &Path) -> Result<Document, String> {
-    parse(&read_text(path, MAX_PLAN_BYTES)?).map_err(|reason| format!("cannot use {path:?}: {reason}"))
+    parse(read_text(path, MAX_PLAN_BYTES)?.as_bytes())
+        .map_err(|reason| format!("cannot use {path:?}: {reason}"))
 }
 
 /// The plan as JSON, with a line for each partition if `separator` is a line break.

@@ -1,9 +1,10 @@
 //! `meta.properties`: the cluster and the node that own a log directory, and the directory's id.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::path::Path;
 
+use encoding_rs::UTF_8;
+use java_properties::{PropertiesIter, PropertiesWriter};
 use weir_protocol::wire::Uuid;
 
 use super::{LogDir, SMALL_FILE_LIMIT_BYTES};
@@ -34,8 +35,11 @@ impl MetaProperties {
         let fail = |reason: String| StorageError::MetaProperties { path: path.to_path_buf(), reason };
         let fix = "restore the file from another log directory of this node (only directory.id differs), \
              or, if the directory holds no data that you need, remove it so that it is formatted again";
-        let text = std::str::from_utf8(bytes).map_err(|_| fail(format!("it is not text; {fix}")))?;
-        let mut values = parse_properties(text);
+        let mut values = BTreeMap::new();
+        // Kafka escapes all that is not ASCII, and weir writes it as UTF-8. The parser panics on a truncated character.
+        PropertiesIter::new_with_encoding(String::from_utf8_lossy(bytes).as_bytes(), UTF_8)
+            .read_into(|name, value| drop(values.insert(name, value.trim().to_owned())))
+            .map_err(|error| fail(format!("{error}; {fix}")))?;
         if values.is_empty() {
             return Err(fail(format!("it is empty; {fix}")));
         }
@@ -73,10 +77,9 @@ impl MetaProperties {
     pub fn format(&self) -> Vec<u8> {
         // Kafka writes the date on the second comment line. weir's first release wrote no second comment line, which is how
         // its log directories are recognized.
-        let mut text = String::from("#\n#weir\n");
-        let mut line = |key: &str, value: &str| {
-            let _ = writeln!(text, "{}={}", escape(key, true), escape(value, false));
-        };
+        let mut bytes = b"#\n#weir\n".to_vec();
+        let mut writer = PropertiesWriter::new_with_encoding(&mut bytes, UTF_8);
+        let mut line = |key: &str, value: &str| writer.write(key, value).expect("UTF-8 has every character");
         line("cluster.id", &self.cluster_id);
         if let Some(directory_id) = self.directory_id {
             line("directory.id", &directory_id.to_string());
@@ -86,55 +89,9 @@ impl MetaProperties {
         for (key, value) in &self.other {
             line(key, value);
         }
-        text.into_bytes()
+        drop(writer);
+        bytes
     }
-}
-
-fn escape(text: &str, is_key: bool) -> String {
-    let mut out = String::with_capacity(text.len());
-    for (index, c) in text.chars().enumerate() {
-        match c {
-            '\\' | '=' | ':' | '#' | '!' => out.extend(['\\', c]),
-            ' ' if is_key || index == 0 => out.push_str("\\ "),
-            '\n' => out.push_str("\\n"),
-            '\r' => out.push_str("\\r"),
-            '\t' => out.push_str("\\t"),
-            c => out.push(c),
-        }
-    }
-    out
-}
-
-/// Parses the subset of the Java properties format that these files use: comments, `key=value`, `key:value`, backslashes.
-fn parse_properties(text: &str) -> BTreeMap<String, String> {
-    let mut values = BTreeMap::new();
-    for line in text.lines() {
-        let line = line.trim_start();
-        if line.is_empty() || line.starts_with(['#', '!']) {
-            continue;
-        }
-        let (mut key, mut value, mut in_value, mut escaped) = (String::new(), String::new(), false, false);
-        for c in line.chars() {
-            let target = if in_value { &mut value } else { &mut key };
-            if escaped {
-                escaped = false;
-                target.push(match c {
-                    'n' => '\n',
-                    'r' => '\r',
-                    't' => '\t',
-                    other => other,
-                });
-            } else if c == '\\' {
-                escaped = true;
-            } else if !in_value && (c == '=' || c == ':') {
-                in_value = true;
-            } else {
-                target.push(c);
-            }
-        }
-        values.insert(key.trim().to_owned(), value.trim().to_owned());
-    }
-    values
 }
 
 impl LogDir {
@@ -194,6 +151,12 @@ mod tests {
         assert_eq!(parsed.directory_id.unwrap().to_string(), "e6wPmSq8Rw2x1Vw9a0bcDQ");
         assert_eq!(parsed.other.get("x y").map(String::as_str), Some("a=b"));
         assert_eq!(MetaProperties::parse(&parsed.format(), path).unwrap(), parsed);
+        for written in ["cluster.id=z\\u00fcrich", "cluster.id=zürich"] {
+            let parsed =
+                MetaProperties::parse(format!("version=1\r\nnode.id=7 \r\n{written}").as_bytes(), path)
+                    .unwrap();
+            assert_eq!(parsed.format(), "#\n#weir\ncluster.id=zürich\nnode.id=7\nversion=1\n".as_bytes());
+        }
         let old = MetaProperties::parse(b"version=1\nnode.id=7\ncluster.id=c\n", path).unwrap();
         assert_eq!((old.node_id, old.directory_id), (7, None));
         let of_zookeeper =
@@ -204,7 +167,9 @@ mod tests {
     #[test]
     fn a_damaged_meta_properties_says_how_to_mend_it() {
         let path = Path::new("/d/meta.properties");
-        for bytes in [&b""[..], b"#\n", b"\xff", b"version=1\n", b"version=1\nnode.id=x\ncluster.id=c\n"] {
+        for bytes in
+            [&b""[..], b"#\n", b"\xff", b"a=\xc3", b"version=1\n", b"version=1\nnode.id=x\ncluster.id=c\n"]
+        {
             let error = MetaProperties::parse(bytes, path).unwrap_err().to_string();
             assert!(error.contains("restore the file") && error.contains("/d/meta.properties"), "{error}");
         }
