@@ -80,7 +80,7 @@ impl ScramPassword {
         if password.is_empty() {
             return Err(Error::Usage("the password is empty".to_owned()));
         }
-        let salt = scram::random_text().map_err(Error::Usage)?.into_bytes();
+        let salt = scram::random_text().map_err(|error| Error::Usage(error.to_string()))?.into_bytes();
         let upsertion = ScramCredentialUpsertion {
             name: self.user.clone(),
             mechanism: hash as i8,

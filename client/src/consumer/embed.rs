@@ -380,8 +380,7 @@ impl Control {
     /// Moves the positions back before all records of the latest poll, which are then fetched again.
     #[doc(hidden)]
     pub fn take_back(&self) {
-        let poll = self.shared.state.lock().polls;
-        self.shared.update(|assignment| assignment.take_back(poll));
+        self.shared.take_back();
     }
 
     /// Like [`ConsumerHandle::position`], but without a timeout. It fails if the offset lookup gets an error that a retry is

@@ -97,8 +97,7 @@ struct Collecting<'a> {
 impl Drop for Collecting<'_> {
     fn drop(&mut self) {
         if !self.is_complete {
-            let poll = self.shared.state.lock().polls;
-            self.shared.update(|assignment| assignment.take_back(poll));
+            self.shared.take_back();
         }
         self.shared.state.lock().is_collecting = false;
     }

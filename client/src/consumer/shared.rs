@@ -114,6 +114,12 @@ impl Shared {
         result
     }
 
+    /// Rewinds the positions to before the current or last poll, so that its records are fetched again.
+    pub(super) fn take_back(&self) {
+        let poll = self.state.lock().polls;
+        self.update(|assignment| assignment.take_back(poll));
+    }
+
     /// Completes when the application is inside `poll`, or has been since this call.
     pub(super) fn next_poll(self: Arc<Self>) -> impl Future<Output = ()> + Send {
         let state = self.state.lock();

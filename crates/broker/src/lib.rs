@@ -19,7 +19,7 @@ mod share;
 mod telemetry;
 
 pub use runtime::failure::log_panics;
-pub use runtime::threads::{runtime, runtime_with};
+pub use runtime::threads::runtime;
 pub use security::tls::check_tls;
 pub use server::takeover;
 pub use server::{

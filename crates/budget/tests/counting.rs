@@ -4,7 +4,7 @@ use std::alloc::System;
 use std::hint::black_box;
 
 use weir_budget::{
-    ChunkPool, CountingAllocator, Holder, Lifetime, Pool, allocated_bytes, batch_counts,
+    Budget, ChunkPool, CountingAllocator, Holder, Lifetime, Pool, allocated_bytes, batch_counts,
     peak_unaccounted_bytes, reset_peaks,
 };
 use weir_testkit::WithoutHarness;
@@ -12,13 +12,15 @@ use weir_testkit::WithoutHarness;
 #[global_allocator]
 static ALLOCATOR: WithoutHarness<CountingAllocator<System>> = WithoutHarness(CountingAllocator::new(System));
 
+const BYTES: u64 = 4 << 20;
+
 #[test]
 fn only_memory_without_a_lease_is_unaccounted_while_other_threads_split_and_drop_leases() {
     weir_testkit::count_own_allocations!();
-    check_unaccounted_peak();
-    check_freed_chunks();
+    check_unaccounted_peak(&budget());
+    check_freed_chunks(&budget());
     batch_counts();
-    check_unaccounted_peak();
+    check_unaccounted_peak(&budget());
     let before = allocated_bytes();
     let small = black_box(vec![0_u8; 100]);
     assert_eq!(allocated_bytes() - before, 100);
@@ -27,9 +29,11 @@ fn only_memory_without_a_lease_is_unaccounted_while_other_threads_split_and_drop
     assert!(peak_unaccounted_bytes() > 1_000_000, "small allocations add up");
 }
 
-fn check_unaccounted_peak() {
-    const BYTES: u64 = 4 << 20;
-    let budget = Pool::new(BYTES, 0).budget("test", Lifetime::Transient, 0, BYTES);
+fn budget() -> Budget {
+    Pool::new(BYTES, 0).budget("test", Lifetime::Transient, 0, BYTES)
+}
+
+fn check_unaccounted_peak(budget: &Budget) {
     let allocate = |bytes| black_box(Vec::<u8>::with_capacity(bytes as usize));
     reset_peaks();
     allocate_during(|| {
@@ -44,9 +48,7 @@ fn check_unaccounted_peak() {
 }
 
 /// Idle chunks stay accounted until they are freed.
-fn check_freed_chunks() {
-    const BYTES: u64 = 4 << 20;
-    let budget = Pool::new(BYTES, 0).budget("test", Lifetime::Transient, 0, BYTES);
+fn check_freed_chunks(budget: &Budget) {
     let pool = ChunkPool::new();
     let trim = |pool: &ChunkPool| (0..2).for_each(|_| pool.trim());
     let displace = |pool: &ChunkPool| drop(pool.beside(BYTES, BYTES));

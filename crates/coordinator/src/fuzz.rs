@@ -96,7 +96,14 @@ pub fn fuzz_share_replay(data: &[u8]) {
         let Some((_, Ok(stored))) = shard.append_done(append.id, Ok(0)).replies.pop() else { continue };
         let mut leader = SharePartition::new(&stored, stored.start_offset);
         if let Some((first, last)) = leader.wanted(fetch.max_records, &settings) {
-            leader.acquire(0, (first, &[(first, last, false)]), &fetch, &settings, &mut |_| true);
+            leader.acquire(
+                0,
+                first,
+                [crate::share::FetchedBatch::new(first, last, false)],
+                &fetch,
+                &settings,
+                &mut |_| true,
+            );
         }
         let kinds: Vec<i8> = rest.iter().map(|byte| (byte % 6) as i8).collect();
         for batch in &stored.batches {

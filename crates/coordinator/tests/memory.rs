@@ -37,7 +37,7 @@ impl Sink {
 
     fn send(&mut self, command: Command) {
         self.token += 1;
-        let effects = self.shard.handle(0, Token(self.token), command);
+        let effects = self.shard.handle(0, Token(self.token), command, &[]);
         self.absorb(effects);
     }
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 /// Why a configuration file cannot be read.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum FileError {
+pub enum FileError {
     #[error("cannot read {path:?}: {error}")]
     Io { path: PathBuf, error: std::io::Error },
     #[error("{path:?} is larger than {limit_bytes} bytes")]

@@ -26,7 +26,10 @@ impl Connection {
                 true => Error::connection(address, io::Error::other(error.reason)),
                 false => Error::Authentication { address: address.clone(), mechanism, reason: error.reason },
             })?;
-        self.authenticate(mechanism, message, move |response: &[u8]| exchange.step(response)).await
+        self.authenticate(mechanism, message, move |response: &[u8]| {
+            exchange.step(response).map_err(|error| error.to_string())
+        })
+        .await
     }
 
     /// Like [`Connection::log_in`], with a custom SASL exchange: sends `message`, then passes each response to `step` and

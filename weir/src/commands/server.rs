@@ -150,7 +150,7 @@ fn plan(
     let layout =
         weir_broker::plan_of(&config).map_err(|error| Failure::misconfiguration(error.to_string()))?;
     let runtime =
-        weir_broker::runtime_with(&layout, crate::allocator::spread_over_arenas(layout.allocator_arenas()))
+        weir_broker::runtime(&layout, crate::allocator::spread_over_arenas(layout.allocator_arenas()))
             .map_err(|error| Failure::transient(format!("cannot start the runtime: {error}")))?;
     runtime.spawn(crate::allocator::idle_caches::empty_idle_caches());
     Ok((config, can_grow, runtime))

@@ -13,18 +13,11 @@ const EVENT_INTERVAL: u32 = 5;
 
 /// Builds the Tokio runtime for a server with this plan. Blocking work beyond the plan's thread count waits for a free
 /// thread.
+/// Each thread calls `on_start` first.
 ///
 /// # Errors
 /// The operating system's error if a thread cannot be started.
-pub fn runtime(layout: &Layout) -> io::Result<Runtime> {
-    runtime_with(layout, || ())
-}
-
-/// As [`runtime`], and each thread calls `on_start` first.
-///
-/// # Errors
-/// As [`runtime`].
-pub fn runtime_with(layout: &Layout, on_start: impl Fn() + Send + Sync + 'static) -> io::Result<Runtime> {
+pub fn runtime(layout: &Layout, on_start: impl Fn() + Send + Sync + 'static) -> io::Result<Runtime> {
     Builder::new_multi_thread()
         .worker_threads(layout.threads.workers)
         .max_blocking_threads(layout.threads.blocking)

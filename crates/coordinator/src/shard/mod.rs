@@ -227,19 +227,8 @@ impl Shard {
     }
 
     /// Handles a request. Its response is in the effects of this call or of a later one, exactly once.
-    pub fn handle(&mut self, now_ms: i64, token: Token, command: Command) -> Effects {
-        self.handle_resolved(now_ms, token, command, &[])
-    }
-
-    /// As [`Shard::handle`]. `topic_ids` has the id for which the caller has accepted each topic of an OffsetCommit.
-    #[doc(hidden)]
-    pub fn handle_resolved(
-        &mut self,
-        now_ms: i64,
-        token: Token,
-        command: Command,
-        topic_ids: &[Uuid],
-    ) -> Effects {
+    /// `topic_ids` has the id for which the caller has accepted each topic of an OffsetCommit.
+    pub fn handle(&mut self, now_ms: i64, token: Token, command: Command, topic_ids: &[Uuid]) -> Effects {
         let mut effects = Effects::default();
         if let Err(error) = self.check(&command) {
             effects.replies.push((token, refusal(command, error)));

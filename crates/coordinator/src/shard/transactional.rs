@@ -106,19 +106,8 @@ impl PendingOffsets {
 
 impl Shard {
     /// TxnOffsetCommit. The broker writes the append, if there is one, as a transactional batch of the producer.
+    /// The topic ids are those of [`Shard::handle`].
     pub fn commit_in_transaction(
-        &mut self,
-        now_ms: i64,
-        token: Token,
-        producer_id: i64,
-        request: OffsetCommit,
-    ) -> Effects {
-        self.commit_resolved_in_transaction(now_ms, token, producer_id, (request, &[]))
-    }
-
-    /// As [`Shard::commit_in_transaction`], with the topic ids of [`Shard::handle_resolved`].
-    #[doc(hidden)]
-    pub fn commit_resolved_in_transaction(
         &mut self,
         now_ms: i64,
         token: Token,
@@ -315,8 +304,10 @@ mod tests {
         drop(live.loaded(0));
         for step in steps {
             let effects = match *step {
-                Commit(None, offset) => live.handle(0, Token(0), Command::OffsetCommit(request(offset))),
-                Commit(Some(id), offset) => live.commit_in_transaction(0, Token(0), id, request(offset)),
+                Commit(None, offset) => live.handle(0, Token(0), Command::OffsetCommit(request(offset)), &[]),
+                Commit(Some(id), offset) => {
+                    live.commit_in_transaction(0, Token(0), id, (request(offset), &[]))
+                }
                 Marker(id, commit) => live.end_transaction(Token(0), id, commit),
             };
             let append = &effects.appends[0];
@@ -347,7 +338,7 @@ mod tests {
         let (mut live, mut replayed) = (new(), new());
         drop(live.loaded(0));
         let record =
-            live.commit_in_transaction(0, Token(0), 7, request(2)).appends.remove(0).records.remove(0);
+            live.commit_in_transaction(0, Token(0), 7, (request(2), &[])).appends.remove(0).records.remove(0);
         replayed.replay_in_transaction(7, 10, &record.key, record.value.as_deref()).unwrap();
         replayed.replay_marker(7, 9, true);
         assert!(replayed.is_offset_pending("g", "t", 0));

@@ -10,9 +10,7 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-pub use self::partition::{
-    Acknowledgement, Acquisition, DeliverySettings, FetchedBatch, LogBatch, SharePartition,
-};
+pub use self::partition::{Acknowledgement, Acquisition, DeliverySettings, FetchedBatch, SharePartition};
 pub(crate) use self::shard::snapshot_charge_bytes;
 pub use self::shard::{ShareEffects, ShareShard, StateCommand};
 pub use self::state::{ShareKey, ShareState, StateBatch};

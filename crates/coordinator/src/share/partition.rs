@@ -50,9 +50,6 @@ impl FetchedBatch {
     }
 }
 
-/// The fields of a [`FetchedBatch`] as a tuple, for [`SharePartition::acquire`].
-pub type LogBatch = (i64, i64, bool);
-
 /// The share group configs that a partition's leader applies when it delivers records. The default values are Kafka's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -278,23 +275,9 @@ impl SharePartition {
         wanted
     }
 
-    /// [`SharePartition::acquire_batches`] for batches that are given as tuples.
-    pub fn acquire(
-        &mut self,
-        now_ms: i64,
-        (from, batches): (i64, &[LogBatch]),
-        fetch: &Acquisition,
-        settings: &DeliverySettings,
-        grow: &mut dyn FnMut(usize) -> bool,
-    ) -> Vec<StateBatch> {
-        let batches =
-            batches.iter().map(|&(first, last, is_aborted)| FetchedBatch::new(first, last, is_aborted));
-        self.acquire_batches(now_ms, from, batches, fetch, settings, grow)
-    }
-
     /// Locks available records of `batches`, which a read at offset `from` has returned. Offsets that compaction has
     /// removed and aborted batches are archived instead.
-    pub fn acquire_batches(
+    pub fn acquire(
         &mut self,
         now_ms: i64,
         mut from: i64,

@@ -91,13 +91,14 @@ fn every_record_ends_and_none_returns_after_a_confirmed_acknowledgement() {
             has_dead_letter_topic: true,
             ..Default::default()
         };
-        let (mut log, mut end) = (Vec::<LogBatch>::new(), 0);
+        let (mut log, mut end) = (Vec::new(), 0);
         while end < 200 {
             let first = end + rng.i64(0..8) / 6;
             end = first + rng.i64(1..12);
-            log.push((first, end - 1, rng.u8(..8) == 0));
+            log.push(FetchedBatch::new(first, end - 1, rng.u8(..8) == 0));
         }
-        let records: BTreeSet<i64> = log.iter().filter(|it| !it.2).flat_map(|it| it.0..=it.1).collect();
+        let records: BTreeSet<i64> =
+            log.iter().filter(|it| !it.is_aborted).flat_map(|it| it.first_offset..=it.last_offset).collect();
         let mut coordinator = Coordinator::new(Usage::default());
         let mut leader =
             SharePartition::new(&coordinator.call(0, StateCommand::Initialize(0, 0), false).unwrap(), 0);
@@ -119,10 +120,13 @@ fn every_record_ends_and_none_returns_after_a_confirmed_acknowledgement() {
                         batch_size: rng.i32(0..8),
                     };
                     let Some((from, last)) = leader.wanted(fetch.max_records, &settings) else { continue };
-                    let rest = &log[log.partition_point(|it| it.1 < from)..];
-                    let read = &rest[..rest.len().min(1 + rest.partition_point(|it| it.1 < last))];
+                    let rest = &log[log.partition_point(|it| it.last_offset < from)..];
+                    let read = &rest[..rest.len().min(1 + rest.partition_point(|it| it.last_offset < last))];
                     let before = locks.len();
-                    for range in leader.acquire(now_ms, (from, read), &fetch, &settings, &mut |_| has_memory)
+                    for range in
+                        leader.acquire(now_ms, from, read.iter().copied(), &fetch, &settings, &mut |_| {
+                            has_memory
+                        })
                     {
                         assert!(range.delivery_count <= settings.delivery_limit);
                         for offset in range.first_offset..=range.last_offset {
@@ -251,7 +255,7 @@ fn without_memory_the_first_records_can_still_be_finished() {
     let (mut leader, settings) =
         (SharePartition::new(&ShareState::default(), 0), DeliverySettings::default());
     let fetch = Acquisition { max_records: 10, max_ranges: 1, ..Default::default() };
-    leader.acquire(0, (0, &[(0, 9, false)]), &fetch, &settings, &mut |_| false);
+    leader.acquire(0, 0, [FetchedBatch::new(0, 9, false)], &fetch, &settings, &mut |_| false);
     let mut send = |sent| leader.acknowledge(0, 0, std::iter::once(sent), &settings, &mut |_| false);
     assert_eq!(send((1, 2, &[1])), Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
     assert_eq!(send((0, 2, &[1, 2, 1])), Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));

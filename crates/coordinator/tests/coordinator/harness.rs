@@ -94,7 +94,7 @@ impl Broker {
         let token = Token(self.next_token);
         self.next_token += 1;
         self.waiting.insert(token);
-        let effects = self.shard.handle(self.now_ms, token, command);
+        let effects = self.shard.handle(self.now_ms, token, command, &[]);
         self.absorb(effects);
         token
     }

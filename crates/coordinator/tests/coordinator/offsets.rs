@@ -442,7 +442,7 @@ fn while_loading_every_request_but_a_heartbeat_must_be_retried() {
     let sync = other.sync_request("g", "m", 1, &[]);
     let commit = other.commit_request("g", "m", 1, "orders", 1);
     let loading = GroupError::CoordinatorLoadInProgress;
-    let mut response = |command: Command| shard.handle(0, Token(1), command).replies.remove(0).1;
+    let mut response = |command: Command| shard.handle(0, Token(1), command, &[]).replies.remove(0).1;
     assert!(
         matches!(response(Command::JoinGroup(join)), Reply::JoinGroup(reply) if reply.error == Some(loading.clone()))
     );

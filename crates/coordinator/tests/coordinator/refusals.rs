@@ -130,12 +130,14 @@ impl Simulation {
                     true => (
                         "OffsetCommit",
                         None,
-                        world.shard.handle(now_ms, token, Command::OffsetCommit(commit)),
+                        world.shard.handle(now_ms, token, Command::OffsetCommit(commit), &[]),
                     ),
                     false if group == GROUPS[0] => return ("nothing", token, None),
-                    false => {
-                        ("TxnOffsetCommit", None, world.shard.commit_in_transaction(now_ms, token, 7, commit))
-                    }
+                    false => (
+                        "TxnOffsetCommit",
+                        None,
+                        world.shard.commit_in_transaction(now_ms, token, 7, (commit, &[])),
+                    ),
                 }
             }
             (14..17, Some(joined)) => {
@@ -143,7 +145,12 @@ impl Simulation {
                 (
                     "SyncGroup",
                     None,
-                    world.shard.handle(now_ms, token, Command::SyncGroup(SyncGroup { group_id, ..sync })),
+                    world.shard.handle(
+                        now_ms,
+                        token,
+                        Command::SyncGroup(SyncGroup { group_id, ..sync }),
+                        &[],
+                    ),
                 )
             }
             _ => {
@@ -155,7 +162,7 @@ impl Simulation {
                 let (api_version, fresh_id) = (rng.choice([3, 3, 9]).unwrap(), token.0.into());
                 let join = JoinGroup { group_id, api_version, client_id: padding, fresh_id, ..join };
                 self.joining.push((group, token));
-                ("JoinGroup", None, world.shard.handle(now_ms, token, Command::JoinGroup(join)))
+                ("JoinGroup", None, world.shard.handle(now_ms, token, Command::JoinGroup(join), &[]))
             }
         };
         world.absorb(effects);

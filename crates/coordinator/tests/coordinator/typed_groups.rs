@@ -183,7 +183,16 @@ fn the_batch_size_divides_acquired_records_but_withholds_none() {
         (fetch.batch_size, fetch.max_ranges) = (batch_size, max_ranges);
         (fetch.max_records, fetch.is_strict) = (100, is_strict);
         let mut partition = SharePartition::new(&ShareState::default(), 0);
-        let ranges = partition.acquire(0, (0, &batches), &fetch, &DeliverySettings::default(), &mut |_| true);
+        let ranges = partition.acquire(
+            0,
+            0,
+            batches.map(|(first, last, is_aborted)| {
+                weir_coordinator::share::FetchedBatch::new(first, last, is_aborted)
+            }),
+            &fetch,
+            &DeliverySettings::default(),
+            &mut |_| true,
+        );
         assert_eq!(Vec::from_iter(ranges.iter().map(|it| (it.first_offset, it.last_offset))), expected);
     }
 }
@@ -314,7 +323,7 @@ fn leave_and_let_a_classic_client_try(session_timeout_ms: i32) {
         retention_time_ms: -1,
         topics: vec![OffsetCommitTopic { topic: "t".into(), partitions }],
     };
-    world.run(|shard, now_ms| ((), shard.handle(now_ms, Token(0), Command::OffsetCommit(commit))));
+    world.run(|shard, now_ms| ((), shard.handle(now_ms, Token(0), Command::OffsetCommit(commit), &[])));
     world.now_ms += 8 * DAY_MS;
     let leave = StreamsGroupHeartbeatRequest {
         group_id: "g".into(),
@@ -334,7 +343,7 @@ fn leave_and_let_a_classic_client_try(session_timeout_ms: i32) {
         session_timeout_ms,
         ..crate::harness::Broker::default().join_request("g", "")
     };
-    world.run(|shard, now_ms| ((), shard.handle(now_ms, Token(0), Command::JoinGroup(join))));
+    world.run(|shard, now_ms| ((), shard.handle(now_ms, Token(0), Command::JoinGroup(join), &[])));
     world.restart();
     for (days, expected) in [(6, 1), (2, 0)] {
         world.now_ms += days * DAY_MS;

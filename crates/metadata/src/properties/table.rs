@@ -99,6 +99,7 @@ pub struct Property {
     pub text: &'static str,
     /// The property's effect on memory use, if any.
     pub memory: Option<&'static str>,
+    restriction: Option<Restriction>,
 }
 
 impl Property {
@@ -122,7 +123,7 @@ impl Property {
     }
 
     pub(super) fn is_restricted_to(&self, restriction: Restriction) -> bool {
-        TABLE.restrictions.get(&(self.scope, self.name)) == Some(&restriction)
+        self.restriction == Some(restriction)
     }
 
     /// The property's default, parsed as a value of its type.
@@ -136,8 +137,6 @@ impl Property {
 struct Table {
     rows: Vec<Property>,
     by_name: HashMap<(Scope, &'static str), usize>,
-    /// These are kept beside the rows, because a new field of [`Property`] would break its released API.
-    restrictions: HashMap<(Scope, &'static str), Restriction>,
 }
 
 const FILES: [(Scope, bool, &str); 5] = [
@@ -149,19 +148,14 @@ const FILES: [(Scope, bool, &str); 5] = [
 ];
 
 static TABLE: LazyLock<Table> = LazyLock::new(|| {
-    let (mut rows, mut restrictions) = (Vec::new(), HashMap::new());
+    let mut rows = Vec::new();
     for (scope, own, text) in FILES {
         for line in text.lines().filter(|line| !line.starts_with('#') && !line.trim().is_empty()) {
-            let (property, restriction) =
-                row(scope, own, line).unwrap_or_else(|| panic!("property table row: {line}"));
-            if let Some(restriction) = restriction {
-                restrictions.insert((scope, property.name), restriction);
-            }
-            rows.push(property);
+            rows.push(row(scope, own, line).unwrap_or_else(|| panic!("property table row: {line}")));
         }
     }
     let by_name = rows.iter().enumerate().map(|(index, row)| ((row.scope, row.name), index)).collect();
-    Table { rows, by_name, restrictions }
+    Table { rows, by_name }
 });
 
 /// All properties that weir knows, in the order of the property table.
@@ -183,7 +177,7 @@ pub(super) fn is_dynamic_only(name: &str) -> bool {
     lookup(Scope::Broker, name).is_some_and(|row| row.is_restricted_to(Restriction::Dynamic))
 }
 
-fn row(scope: Scope, own: bool, line: &'static str) -> Option<(Property, Option<Restriction>)> {
+fn row(scope: Scope, own: bool, line: &'static str) -> Option<Property> {
     let mut columns = line.split(" | ").map(str::trim);
     let name = columns.next()?;
     let kind = match columns.next()? {
@@ -242,7 +236,7 @@ fn row(scope: Scope, own: bool, line: &'static str) -> Option<(Property, Option<
     };
     let text = columns.next()?;
     let memory = columns.next();
-    let property = Property {
+    Some(Property {
         name,
         scope,
         kind,
@@ -259,8 +253,8 @@ fn row(scope: Scope, own: bool, line: &'static str) -> Option<(Property, Option<
         broker_names,
         text,
         memory,
-    };
-    Some((property, restriction))
+        restriction,
+    })
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ const WHOLE: PatternID = PatternID::new_unchecked(1);
 
 /// Why a pattern or a replacement cannot be used, or cannot be applied to a text.
 #[derive(Debug, Clone, thiserror::Error)]
-pub(crate) enum PatternError {
+pub enum PatternError {
     #[error("the pattern {pattern:?} is not supported: {reason}")]
     Unsupported { pattern: String, reason: String },
     #[error(

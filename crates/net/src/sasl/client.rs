@@ -6,7 +6,7 @@ use super::error::{ConfigError, ExchangeError};
 use super::gssapi::{self, Initiator};
 use super::jaas::{self, Module};
 use super::oauthbearer::{self, TokenSource};
-use super::{Mechanism, Secret, plain, require_built_in, scram};
+use super::{Mechanism, Secret, check_class, plain, scram};
 
 /// The client's SASL properties that weir reads, under Java's and librdkafka's names.
 const PROPERTIES: [&str; 20] = [
@@ -83,14 +83,14 @@ impl Settings {
     fn module(&self, mechanism: Mechanism, sections: &[&str]) -> Result<Option<Module>, ConfigError> {
         let modules = match self.get("sasl.jaas.config") {
             Some(text) => {
-                vec![jaas::module_of(text).map_err(ConfigError::JaasProperty)?]
+                vec![jaas::parse_module(text).map_err(ConfigError::JaasProperty)?]
             }
             None if self.has_credentials() && sections == CLIENT_SECTIONS => return Ok(None),
-            None => jaas::read_sections(self.get("sasl.jaas.config.file"))?
+            None => jaas::load(self.get("sasl.jaas.config.file"))?
                 .and_then(|mut it| sections.iter().find_map(|name| it.remove(*name)))
                 .unwrap_or_default(),
         };
-        modules.iter().try_for_each(Module::require_built_in)?;
+        modules.iter().try_for_each(Module::check)?;
         // Like Java, accept a user name and a password from either the PLAIN or the SCRAM login module.
         let has_password = |it: Mechanism| matches!(it, Mechanism::Plain | Mechanism::Scram(_));
         let fits = |module: &&Module| has_password(mechanism) && module.option("username").is_some();
@@ -174,7 +174,7 @@ impl Login {
 
     fn configure(settings: &Settings, sections: &[&str]) -> Result<Self, ConfigError> {
         for name in settings.0.keys().filter(|name| name.ends_with(".class")) {
-            settings.get(name).map(require_built_in).transpose().map_err(|error| error.of(name))?;
+            settings.get(name).map(check_class).transpose().map_err(|error| error.of(name))?;
         }
         let mechanism = Self::mechanism_of(settings)?;
         let module = settings.module(mechanism, sections)?;
@@ -222,7 +222,7 @@ impl Login {
                     name,
                     password.clone(),
                     *is_token,
-                    scram::random_nonce().map_err(LoginError::fatal)?,
+                    scram::random_text().map_err(LoginError::fatal)?,
                 );
                 (State::Scram(client), first)
             }
@@ -279,11 +279,7 @@ enum State {
 
 impl Exchange {
     /// Takes the server's response. Returns the next message, or `None` when the client is authenticated. Input is untrusted.
-    pub fn step(&mut self, response: &[u8]) -> Result<Option<Vec<u8>>, String> {
-        self.advance(response).map_err(|error| error.to_string())
-    }
-
-    fn advance(&mut self, response: &[u8]) -> Result<Option<Vec<u8>>, ExchangeError> {
+    pub fn step(&mut self, response: &[u8]) -> Result<Option<Vec<u8>>, ExchangeError> {
         match &mut self.0 {
             State::Scram(client) => {
                 let (message, verifier) = client.respond(response)?;

@@ -1,6 +1,4 @@
 //! Why SASL cannot be configured, and why a client's exchange fails. No error contains a password or a token.
-//!
-//! The released public functions return the messages of these errors as `String`s.
 
 use std::ops::RangeInclusive;
 
@@ -12,14 +10,14 @@ use crate::tls::TlsConfigError;
 /// A JAAS configuration is malformed. The error never shows what was found, because that may be part of a password.
 #[derive(Debug, thiserror::Error)]
 #[error("line {line}: expected {expected}")]
-pub(super) struct SyntaxError {
+pub struct SyntaxError {
     pub(super) line: usize,
     pub(super) expected: String,
 }
 
 /// Why the `sasl.*` properties or a JAAS configuration cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ConfigError {
+pub enum ConfigError {
     #[error("{name}: {error}")]
     Property { name: String, error: Box<ConfigError> },
     #[error("{0:?} is not one of {all}", all = Mechanism::ALL.map(Mechanism::name).join(", "))]
@@ -82,7 +80,7 @@ impl ConfigError {
 
 /// Why the client's side of a SASL exchange has failed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ExchangeError {
+pub enum ExchangeError {
     #[error("the system's random source failed")]
     RandomSource,
     #[error("the server's first SCRAM message is malformed")]
@@ -102,7 +100,7 @@ pub(super) enum ExchangeError {
 /// Why a Kerberos exchange fails, on either side.
 #[derive(Debug, Clone, thiserror::Error)]
 #[cfg_attr(not(feature = "gssapi"), expect(dead_code, reason = "only the library reports most of these"))]
-pub(super) enum KerberosError {
+pub enum KerberosError {
     #[error("{0}")]
     Unavailable(String),
     #[error("Kerberos: {0}")]
@@ -122,6 +120,12 @@ pub(super) enum KerberosError {
 impl KerberosError {
     pub(super) fn is_kdc_unreachable(&self) -> bool {
         matches!(self, Self::Library(text) if text.contains("Cannot contact any KDC"))
+    }
+}
+
+impl From<ConfigError> for String {
+    fn from(error: ConfigError) -> Self {
+        error.to_string()
     }
 }
 

@@ -28,11 +28,7 @@ impl Module {
     }
 
     /// Refuses a JAAS login module that does not belong to one of Kafka's built-in SASL mechanisms.
-    pub fn check(&self) -> Result<(), String> {
-        self.require_built_in().map_err(|error| error.to_string())
-    }
-
-    pub(super) fn require_built_in(&self) -> Result<(), ConfigError> {
+    pub fn check(&self) -> Result<(), ConfigError> {
         if Mechanism::ALL.into_iter().any(|mechanism| self.is_for(mechanism)) {
             return Ok(());
         }
@@ -61,11 +57,7 @@ impl Module {
 pub type Sections = BTreeMap<String, Vec<Module>>;
 
 /// Parses the value of `sasl.jaas.config`: exactly one module. Input is untrusted.
-pub fn parse_module(text: &str) -> Result<Module, String> {
-    module_of(text).map_err(|error| error.to_string())
-}
-
-pub(super) fn module_of(text: &str) -> Result<Module, SyntaxError> {
+pub fn parse_module(text: &str) -> Result<Module, SyntaxError> {
     let mut parser = Parser { text, rest: text };
     let module = parser.module()?;
     if !parser.is_at_end()? {
@@ -75,11 +67,7 @@ pub(super) fn module_of(text: &str) -> Result<Module, SyntaxError> {
 }
 
 /// Parses the text of a JAAS file. Input is untrusted.
-pub fn parse_sections(text: &str) -> Result<Sections, String> {
-    sections_of(text).map_err(|error| error.to_string())
-}
-
-fn sections_of(text: &str) -> Result<Sections, SyntaxError> {
+pub fn parse_sections(text: &str) -> Result<Sections, SyntaxError> {
     let mut parser = Parser { text, rest: text };
     let mut sections = Sections::new();
     while !parser.is_at_end()? {
@@ -103,11 +91,7 @@ fn sections_of(text: &str) -> Result<Sections, SyntaxError> {
 
 /// Reads the file at `path` or, without one, the file that `-Djava.security.auth.login.config` names in `KAFKA_OPTS`
 /// or another variable with JVM options.
-pub fn load(path: Option<&str>) -> Result<Option<Sections>, String> {
-    read_sections(path).map_err(|error| error.to_string())
-}
-
-pub(super) fn read_sections(path: Option<&str>) -> Result<Option<Sections>, ConfigError> {
+pub fn load(path: Option<&str>) -> Result<Option<Sections>, ConfigError> {
     let options = JvmOptions::of_environment();
     // Java allows the JAAS file's option to have a second equals sign before the path, and a URL in place of the path.
     let named = options
@@ -116,7 +100,7 @@ pub(super) fn read_sections(path: Option<&str>) -> Result<Option<Sections>, Conf
     let Some(path) = path.or(named) else { return Ok(None) };
     let bytes = Zeroizing::new(read_file(Path::new(path), MAX_FILE_BYTES)?);
     let text = Secret::from(encoding_rs::UTF_8.decode(&bytes).0.into_owned());
-    sections_of(text.expose())
+    parse_sections(text.expose())
         .map(Some)
         .map_err(|error| ConfigError::JaasFile { path: path.to_owned(), error })
 }
@@ -239,17 +223,22 @@ mod tests {
             parse_module(r#"a.B Required /* x */ a="1;\"\\\101\n" b = 'x"y' c=true d=""; // end"#).unwrap();
         let values = ["a", "b", "c", "d"].map(|name| module.option(name).unwrap());
         assert_eq!(values, ["1;\"\\A\n", "x\"y", "true", ""]);
-        assert!(module.check().unwrap_err().contains("a.B"));
+        assert!(module.check().unwrap_err().to_string().contains("a.B"));
     }
 
     #[test]
-    fn a_file_has_sections_of_several_modules() {
+    fn a_file_has_parse_sections_several_modules() {
         let sections =
             parse_sections("KafkaServer {\n A required x=y;\n B optional;\n};\nssl.KafkaServer { };")
                 .unwrap();
         assert_eq!((sections["KafkaServer"].len(), sections["ssl.KafkaServer"].len()), (2, 0));
-        assert!(parse_sections("A {};\nA {};").unwrap_err().starts_with("line 2"));
-        assert!(parse_sections("A { B required p=\"${canary}\"; };").unwrap_err().contains("not expanded"));
+        assert!(parse_sections("A {};\nA {};").unwrap_err().to_string().starts_with("line 2"));
+        assert!(
+            parse_sections("A { B required p=\"${canary}\"; };")
+                .unwrap_err()
+                .to_string()
+                .contains("not expanded")
+        );
     }
 
     #[test]
@@ -261,7 +250,7 @@ mod tests {
             "A canary;",
             "A required p=a;canary",
         ] {
-            assert!(!parse_module(text).unwrap_err().contains("canary"), "{text}");
+            assert!(!parse_module(text).unwrap_err().to_string().contains("canary"), "{text}");
         }
         assert!(!format!("{:?}", parse_module("A required p=canary;").unwrap()).contains("canary"));
     }

@@ -17,7 +17,7 @@ use std::fmt;
 
 use zeroize::Zeroizing;
 
-use self::error::ConfigError;
+pub use self::error::{ConfigError, ExchangeError, KerberosError, SyntaxError};
 
 /// The longest user name, in bytes.
 pub const MAX_NAME_BYTES: usize = 1024;
@@ -143,11 +143,7 @@ impl Refusal {
 
 /// Refuses a Java class other than Kafka's own callback handlers, logins, token retrievers and validators, whose work is
 /// built in.
-pub fn check_class(class: &str) -> Result<(), String> {
-    require_built_in(class).map_err(|error| error.to_string())
-}
-
-fn require_built_in(class: &str) -> Result<(), ConfigError> {
+pub fn check_class(class: &str) -> Result<(), ConfigError> {
     const BUILT_IN: [&str; 20] = [
         "authenticator.DefaultLogin",
         "authenticator.SaslClientCallbackHandler",

@@ -74,11 +74,7 @@ impl Hash {
 }
 
 /// Generates text for a SCRAM nonce or salt from the system's secure random source.
-pub fn random_text() -> Result<String, String> {
-    random_nonce().map_err(|error| error.to_string())
-}
-
-pub(super) fn random_nonce() -> Result<String, ExchangeError> {
+pub fn random_text() -> Result<String, ExchangeError> {
     let mut bytes = [0; RANDOM_CHARACTERS];
     SystemRandom::new().fill(&mut bytes).map_err(|_| ExchangeError::RandomSource)?;
     Ok(base36(&bytes))

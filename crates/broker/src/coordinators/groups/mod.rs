@@ -208,9 +208,7 @@ impl Groups {
         command: Command,
         topic_ids: &[Uuid],
     ) -> Submitted<'a, GroupCoordinator> {
-        self.submit_with(slot, |shard, now_ms, token| {
-            shard.handle_resolved(now_ms, token, command, topic_ids)
-        })
+        self.submit_with(slot, |shard, now_ms, token| shard.handle(now_ms, token, command, topic_ids))
     }
 
     /// Whether the command, if accepted, changes its group and then waits for the log or for other members.

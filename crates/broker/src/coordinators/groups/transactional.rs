@@ -22,7 +22,7 @@ impl Groups {
     ) -> Result<Reply, ErrorCode> {
         let submitted =
             self.request(slot, BatchKind::Transactional(producer, guard), |shard, now_ms, token| {
-                shard.commit_resolved_in_transaction(now_ms, token, producer.id, commit)
+                shard.commit_in_transaction(now_ms, token, producer.id, commit)
             });
         response(submitted).await
     }

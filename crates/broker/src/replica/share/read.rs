@@ -144,7 +144,7 @@ impl ShareLeader {
                 return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
             }
             let acquired = self.change(settings, |it, context| {
-                it.acquire_batches(
+                it.acquire(
                     context.now_ms,
                     offset,
                     batches.iter().copied(),

@@ -65,7 +65,7 @@ impl Exchange {
                     step => Ok(step),
                 },
                 None => {
-                    let nonce = scram::random_text().map_err(Refusal::new)?;
+                    let nonce = scram::random_text().map_err(|error| Refusal::new(error.to_string()))?;
                     let lookup =
                         |name: &str| credential(&image(), *hash, name).or_else(|| users.get(name).cloned());
                     let mut older = Vec::new();

@@ -113,7 +113,10 @@ fn scram_users(hash: Hash, modules: &[Module]) -> Result<BTreeMap<String, Creden
         if password.is_empty() {
             return Err(format!("the password in weir_user_{name} is empty"));
         }
-        let (salt, iterations) = (scram::random_text()?.into_bytes(), *scram::ITERATIONS.start());
+        let (salt, iterations) = (
+            scram::random_text().map_err(|error| error.to_string())?.into_bytes(),
+            *scram::ITERATIONS.start(),
+        );
         let (stored_key, server_key) =
             hash.keys(&hash.salted_password(password.as_bytes(), &salt, iterations));
         Ok((name.to_owned(), Credential { salt, iterations, stored_key, server_key }))
@@ -227,9 +230,11 @@ impl Settings<'_> {
                 }
                 Method::Plain(accounts)
             }
-            Mechanism::Scram(hash) => {
-                Method::Scram(hash, scram::random_text()?.into(), scram_users(hash, &modules)?)
-            }
+            Mechanism::Scram(hash) => Method::Scram(
+                hash,
+                scram::random_text().map_err(|error| error.to_string())?.into(),
+                scram_users(hash, &modules)?,
+            ),
             Mechanism::OAuthBearer => match self.text(JWKS_URL) {
                 Some(url) => {
                     let validator = self.validator()?;

@@ -91,9 +91,9 @@ fn a_late_report_of_a_deletion_spares_the_offsets_of_the_new_topic() {
 fn an_open_transaction_commits_no_offset_of_an_earlier_topic() {
     let mut world = World::new(settings());
     world.set_topic("t", 4);
-    run(&mut world, |shard, now_ms| shard.commit_in_transaction(now_ms, Token(100), 7, request(0)));
+    run(&mut world, |shard, now_ms| shard.commit_in_transaction(now_ms, Token(100), 7, (request(0), &[])));
     recreate(&world);
-    run(&mut world, |shard, now_ms| shard.commit_in_transaction(now_ms, Token(101), 7, request(1)));
+    run(&mut world, |shard, now_ms| shard.commit_in_transaction(now_ms, Token(101), 7, (request(1), &[])));
     run(&mut world, |shard, now_ms| shard.retain_topics(now_ms, |_| true));
     run(&mut world, |shard, _| shard.end_transaction(Token(102), 7, true));
     assert_eq!(stored(&world), [1]);
@@ -109,8 +109,8 @@ fn a_commit_that_was_accepted_for_an_earlier_topic_does_not_reach_its_successor(
         for (partition, id) in [(0, earlier)].into_iter().chain(current.map(|id| (1, id))) {
             let (token, commit) = (world.token(), request(partition));
             run(&mut world, |shard, now_ms| match is_transactional {
-                true => shard.commit_resolved_in_transaction(now_ms, token, 7, (commit, &[id])),
-                false => shard.handle_resolved(now_ms, token, Command::OffsetCommit(commit), &[id]),
+                true => shard.commit_in_transaction(now_ms, token, 7, (commit, &[id])),
+                false => shard.handle(now_ms, token, Command::OffsetCommit(commit), &[id]),
             });
             let result = OffsetTopicReply { topic: "t".to_owned(), partitions: vec![(partition, None)] };
             assert_eq!(world.replies[&token], Reply::OffsetCommit(vec![result]));

@@ -194,7 +194,7 @@ impl World {
         if let Command::JoinGroup(request) = &mut command {
             request.fresh_id = token.0.into();
         }
-        let effects = self.shard.handle(self.now_ms, token, command);
+        let effects = self.shard.handle(self.now_ms, token, command, &[]);
         self.absorb(effects);
         token
     }

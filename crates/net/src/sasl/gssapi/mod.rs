@@ -33,11 +33,7 @@ pub struct Acceptor {
 
 impl Acceptor {
     /// Reads a `Krb5LoginModule`, and checks that the library loads and that the key tab has the principal's keys.
-    pub fn new(module: &Module, service_name: Option<&str>, rules: Rules) -> Result<Self, String> {
-        Self::configure(module, service_name, rules).map_err(|error| error.to_string())
-    }
-
-    fn configure(module: &Module, service_name: Option<&str>, rules: Rules) -> Result<Self, ConfigError> {
+    pub fn new(module: &Module, service_name: Option<&str>, rules: Rules) -> Result<Self, ConfigError> {
         check_configuration_file()?;
         let principal = module.option("principal").ok_or(ConfigError::NoPrincipal)?;
         let service = principal.split(['/', '@']).next();

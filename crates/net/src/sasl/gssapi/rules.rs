@@ -8,7 +8,7 @@ const GRAMMAR: &str = r"^RULE:\[([0-9]):([^\]]*)\](?:\(([^)]*)\))?(?:s/([^/]*)/(
 
 /// Why the rules in `sasl.kerberos.principal.to.local.rules` cannot be parsed.
 #[derive(Debug, thiserror::Error)]
-enum RulesError {
+pub enum RulesError {
     #[error(transparent)]
     Grammar(#[from] regex::Error),
     #[error("{0:?} is neither DEFAULT nor RULE:[n:format](regex)s/pattern/replacement/")]
@@ -43,11 +43,7 @@ struct Substitution {
 
 impl Rules {
     /// Parses a comma-separated list of `DEFAULT` and `RULE:[n:format](regex)s/pattern/replacement/g/L`. Input is untrusted.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        Self::compile(text).map_err(|error| error.to_string())
-    }
-
-    fn compile(text: &str) -> Result<Self, RulesError> {
+    pub fn parse(text: &str) -> Result<Self, RulesError> {
         let grammar = Regex::new(GRAMMAR)?;
         let parse = |rule: &str| match grammar.captures(rule) {
             _ if rule == "DEFAULT" => Ok(None),

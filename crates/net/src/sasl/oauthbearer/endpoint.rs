@@ -73,11 +73,7 @@ impl FetchError {
 impl Endpoint {
     /// Checks the revocation settings of a broker's endpoint that was created with `module`. See
     /// [`TlsSettings::check_jvm_revocation`].
-    pub fn check_jvm_revocation(&self, module: Option<&Module>) -> Result<(), String> {
-        self.check_revocation(module).map_err(|error| error.to_string())
-    }
-
-    fn check_revocation(&self, module: Option<&Module>) -> Result<(), ConfigError> {
+    pub fn check_jvm_revocation(&self, module: Option<&Module>) -> Result<(), ConfigError> {
         if !matches!(&self.place, Place::Http(uri, _) if uri.scheme_str() == Some("https")) {
             return Ok(());
         }
@@ -86,11 +82,7 @@ impl Endpoint {
     }
 
     /// Parses a URL. As in Kafka, the `ssl.*` options of `module` apply to `https:`. `timeout` covers a whole request.
-    pub fn new(url: &str, module: Option<&Module>, timeout: Duration) -> Result<Self, String> {
-        Self::parse(url, module, timeout).map_err(|error| error.to_string())
-    }
-
-    pub(super) fn parse(url: &str, module: Option<&Module>, timeout: Duration) -> Result<Self, ConfigError> {
+    pub fn new(url: &str, module: Option<&Module>, timeout: Duration) -> Result<Self, ConfigError> {
         if let Some(path) = url.strip_prefix("file:") {
             let path = path.strip_prefix("//").unwrap_or(path);
             return Ok(Self { place: Place::File(path.into()), timeout });

@@ -50,7 +50,7 @@ impl TokenSource {
         };
         let timeout_ms = u64::from(timeout_ms("sasl.login.connect.timeout.ms")?)
             + u64::from(timeout_ms("sasl.login.read.timeout.ms")?);
-        let endpoint = Endpoint::parse(url, module, Duration::from_millis(timeout_ms))
+        let endpoint = Endpoint::new(url, module, Duration::from_millis(timeout_ms))
             .map_err(|error| error.of(TOKEN_URL))?;
         if endpoint.is_file() {
             return Ok(Self::File(endpoint));
