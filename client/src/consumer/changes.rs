@@ -3,14 +3,11 @@
 //! The group's task submits one step at a time and waits for it. Only `poll`, `unsubscribe` and `close` drive a step, so one
 //! whose poll is cancelled stands still until the next poll.
 
-use std::fmt;
 use std::future::poll_fn;
 use std::pin::pin;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::shared::Shared;
@@ -24,46 +21,6 @@ tokio::task_local! {
     /// A task-local marker that is set while a rebalance callback runs on a background task, because the poll that started
     /// it was cancelled.
     static DETACHED: ();
-}
-
-/// Holds a future that successive calls of the consumer's `poll` drive, so that it survives their cancellation.
-#[derive(Default)]
-pub(super) struct Slot(Mutex<Option<Parked>>);
-
-struct Parked {
-    future: BoxFuture<'static, ()>,
-    is_detached: bool,
-}
-
-impl Slot {
-    fn put(&self, future: BoxFuture<'static, ()>) {
-        *self.0.lock() = Some(Parked { future, is_detached: false });
-    }
-
-    /// Polls the stored future without holding the lock on it. Returns `Ready` at once if no future is stored.
-    fn poll(&self, context: &mut Context<'_>) -> Poll<()> {
-        let Some(mut parked) = self.0.lock().take() else { return Poll::Ready(()) };
-        let poll = parked.future.as_mut().poll(context);
-        if poll.is_pending() {
-            *self.0.lock() = Some(parked);
-        }
-        poll
-    }
-
-    pub(super) fn is_filled(&self) -> bool {
-        self.0.lock().is_some()
-    }
-
-    pub(super) fn clear(&self) {
-        let parked = self.0.lock().take();
-        drop(parked);
-    }
-}
-
-impl fmt::Debug for Slot {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Slot")
-    }
 }
 
 impl Shared {
@@ -124,13 +81,10 @@ impl Shared {
         {
             return None;
         }
-        let mut slot = self.callback.0.lock();
-        let callback = slot.take_if(|parked| !parked.is_detached)?.future;
         let (sender, receiver) = oneshot::channel::<()>();
-        let future = Box::pin(async move {
+        let callback = self.callback.detach(Box::pin(async move {
             let _ = receiver.await;
-        });
-        *slot = Some(Parked { future, is_detached: true });
+        }))?;
         Some(Box::pin(DETACHED.scope((), async move {
             tracing::warn!(
                 "a rebalance callback was interrupted by a cancelled poll, and no poll has followed; it continues in the \

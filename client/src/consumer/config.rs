@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::MemoryPool;
+use super::memory::MemoryPool;
 use crate::config::{Value, at_least, one_of, options};
 use crate::group::{Assignor, GroupProtocol, GroupSettings, Hosting};
 use crate::{ClientConfig, Error, IsolationLevel, Result};

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use tokio::time::timeout_at;
 
-use super::MemoryPool;
 use super::assignment::Assignment;
 use super::decode::Position;
+use super::memory::MemoryPool;
 use super::partition::{Phase, Stop};
 use super::shared::Shared;
 use crate::cluster::{deadline, retry};

@@ -4,7 +4,7 @@ use std::fmt;
 
 use futures_util::future::BoxFuture;
 
-use super::ConsumerHandle;
+use super::handle::ConsumerHandle;
 use crate::TopicPartition;
 use crate::group::Rebalance;
 

@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
-use super::ConsumerHandle;
+use super::handle::ConsumerHandle;
 use super::listener::Listener;
 use super::shared::Shared;
 use crate::group::{Member, Rebalance};

@@ -8,6 +8,7 @@
 //! that returns records, which makes `poll` cancel-safe.
 
 mod assignment;
+mod caller;
 mod changes;
 mod config;
 mod decode;
@@ -30,6 +31,7 @@ mod record;
 mod returned;
 mod shared;
 mod shares;
+mod slot;
 mod status;
 mod stored;
 mod turns;
@@ -384,5 +386,14 @@ impl Drop for Consumer {
         if let Some(group) = &self.handle.group {
             group.abort();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_modules_of_the_consumer_form_no_circle() {
+        let directory = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/consumer");
+        assert_eq!(weir_testkit::modules_in_circles(&directory, "crate::consumer"), [""; 0]);
     }
 }

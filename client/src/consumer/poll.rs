@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
-use super::Record;
 use super::changes::MAX_INTERRUPTION;
 use super::config::HeldPolicy;
 use super::decode::Sink;
 use super::memory::Need;
 use super::quota::FetchQuota;
+use super::record::Record;
 use super::shared::{Shared, State};
 use crate::cluster::deadline;
 use crate::{Result, TopicPartition};

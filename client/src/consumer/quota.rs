@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::ConsumerConfig;
+use super::config::ConsumerConfig;
 use crate::TopicPartition;
 
 /// The bytes of received batches that one poll has read from each partition and from each broker.

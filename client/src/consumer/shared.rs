@@ -7,13 +7,13 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::ConsumerConfig;
 use super::assignment::Assignment;
-use super::changes::Slot;
+use super::caller::Caller;
+use super::config::ConsumerConfig;
 use super::decode::Position;
 use super::memory::{Account, MemoryPool};
 use super::partition::Partition;
-use super::turns::Caller;
+use super::slot::Slot;
 use crate::cluster::{Backoff, Cluster};
 use crate::{OffsetAndMetadata, Offsets};
 

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use super::ConsumerHandle;
+use super::handle::ConsumerHandle;
 use super::partition::Phase;
 use crate::group::MemberState;
 use crate::{Error, TopicPartition};

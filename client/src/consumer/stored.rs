@@ -1,7 +1,7 @@
 //! Offsets that the application marks as processed, for later commits.
 
-use super::ConsumerHandle;
-use super::Record;
+use super::handle::ConsumerHandle;
+use super::record::Record;
 use crate::{Error, OffsetAndMetadata, Offsets, Result};
 
 impl ConsumerHandle {

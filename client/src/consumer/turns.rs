@@ -1,6 +1,5 @@
 //! Tells the memory's policy what a consumer holds and how it is polled, and frees what the policy takes back.
 
-use std::cell::Cell;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -8,34 +7,6 @@ use tokio::time::Instant;
 use super::memory::{Holding, Paused, Reclaim, Release};
 use super::partition::Partition;
 use super::shared::{Shared, State};
-
-thread_local! {
-    /// The address of the consumer that this thread polled last. The address of the variable identifies the thread.
-    static LAST_POLLED: Cell<usize> = const { Cell::new(0) };
-}
-
-/// The thread that a binding's polls block.
-#[derive(Debug, Default)]
-pub(super) struct Caller {
-    thread: Option<usize>,
-    has_changed_threads: bool,
-    polls_others: bool,
-    /// Since when the thread has polled only this consumer, and without a result.
-    pub(super) waiting_since: Option<Instant>,
-    /// How long all polls since the last result have waited for memory. Many short timeouts hold up the thread as a long one does.
-    pub(super) waited: Duration,
-}
-
-impl Caller {
-    fn begin_poll(&mut self) {
-        let this = std::ptr::from_ref(self).addr();
-        let (thread, last) = LAST_POLLED.with(|last| (last.as_ptr().addr(), last.replace(this)));
-        self.has_changed_threads |= self.thread.replace(thread).is_some_and(|former| former != thread);
-        if last != this {
-            (self.polls_others, self.waiting_since) = (last != 0, None);
-        }
-    }
-}
 
 impl State {
     /// Notes how the application polls. Its previous poll ended at `idle_since`.

@@ -20,5 +20,5 @@ pub fn fuzz_metadata_fetch(data: &[u8]) {
 
 /// Fuzzes the parser of the start of a request that exceeds `socket.request.max.bytes`.
 pub fn fuzz_oversized_request(data: &[u8]) {
-    std::hint::black_box(crate::api::sizes::first_batch(data));
+    std::hint::black_box(crate::api::oversized::first_batch(data));
 }

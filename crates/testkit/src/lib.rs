@@ -9,6 +9,7 @@
 //! New seeds check only invariants. A ratio or a coverage count uses [`assert_on_fixed_seeds!`].
 
 mod allocations;
+mod circles;
 mod environment;
 mod mutation;
 mod port;
@@ -17,6 +18,7 @@ mod seed;
 mod wait;
 
 pub use allocations::{WithoutHarness, begin_counting};
+pub use circles::modules_in_circles;
 pub use environment::{required_variable, skip};
 pub use fastrand::Rng;
 pub use mutation::{corpus, fuzz, mutate};

@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use tokio::sync::Mutex;
-use weir_metadata::acl::Operation;
+use weir_metadata::acl::{Operation, Resource};
 use weir_metadata::controller::{BrokerRefusals, ConfigMode, Controller, check_config_resources};
-use weir_metadata::image::resource_type::{BROKER, BROKER_LOGGER, TOPIC};
+use weir_metadata::image::resource_type::{BROKER, BROKER_LOGGER, GROUP, TOPIC};
 use weir_metadata::properties::{ConfigOp, Scope, apply_config_op};
 use weir_protocol::messages::{
     AlterConfigsRequest, AlterConfigsRequestAlterableConfig, AlterConfigsResource, ApiKey, ErrorCode,
@@ -19,9 +19,8 @@ use weir_protocol::messages::{
 };
 use weir_protocol::wire::Reader;
 
-use super::denied::{Refusal, Responded};
 use super::error::ConnectionError;
-use super::handlers::k32_describe_configs::protected_by;
+use super::outcome::{Refusal, Responded};
 use super::request::{Request, block_holding};
 use super::{forward, forwarded_changes, loggers};
 use crate::broker::{MemberRole, Role, StandaloneRole};
@@ -251,5 +250,14 @@ fn canonicalize(resource: &mut ChangedResource) {
         {
             config.value = canonical;
         }
+    }
+}
+
+/// The resource whose ACLs protect the configs of a config resource.
+pub(super) fn protected_by(config_resource_type: i8, name: &str) -> Resource<'_> {
+    match config_resource_type {
+        TOPIC => Resource::Topic(name),
+        GROUP => Resource::Group(name),
+        _ => Resource::Cluster,
     }
 }

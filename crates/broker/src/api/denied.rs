@@ -2,29 +2,12 @@
 
 use weir_protocol::messages::*;
 
-use super::error::ConnectionError;
+use super::outcome::{Refusal, Responded};
 use super::request::Request;
-use super::response::Response;
-use crate::security::authorizer::denial_message;
 
 /// The memory for one item of an error response, including its message. Names need none, because they are moved from the
 /// request.
 const ITEM_BYTES: usize = 256;
-
-pub(super) type Responded = Result<Option<Response>, ConnectionError>;
-
-/// The error with which a whole request is refused. It is written wherever the API's response has a field for it.
-pub(super) struct Refusal {
-    pub(super) code: ErrorCode,
-    /// The error message, of at most about 100 bytes.
-    pub(super) message: Option<String>,
-}
-
-impl From<ErrorCode> for Refusal {
-    fn from(code: ErrorCode) -> Self {
-        Refusal { code, message: denial_message(code) }
-    }
-}
 
 /// Builds a response struct with the error code, the error message and the given fields.
 macro_rules! denied {

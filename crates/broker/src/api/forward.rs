@@ -9,11 +9,10 @@ use std::time::Instant;
 use weir_protocol::messages::*;
 use weir_protocol::wire::{EncodeError, Sink};
 
-use super::denied::{Refusal, Responded};
 use super::error::ConnectionError;
 use super::forwarded_changes;
+use super::outcome::{Handling, Refusal, Responded};
 use super::request::Request;
-use super::table::Handling;
 use crate::broker::MemberRole;
 use crate::cluster::forwarder::{Client, ForwardError};
 use crate::cluster::member::Member;

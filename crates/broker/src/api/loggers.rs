@@ -6,7 +6,7 @@ use weir_protocol::messages::{
     ErrorCode, IncrementalAlterConfigsRequestAlterConfigsResource as AlteredResource,
 };
 
-use super::denied::Refusal;
+use super::outcome::Refusal;
 use crate::telemetry::log_levels::{self, LEVELS, ROOT_LOGGER};
 
 fn invalid_request<T>(message: impl Into<String>) -> Result<T, Refusal> {

@@ -69,7 +69,7 @@ macro_rules! handler {
     ($request:ident, $response:ident, $topic:ident, $command:ident, $result:ident) => {
         pub(crate) async fn handle(
             mut request: $crate::api::request::Request,
-        ) -> $crate::api::denied::Responded {
+        ) -> $crate::api::outcome::Responded {
             let frame_bytes = request.body().len();
             let asked = request.decode($request::decode)?;
             request.lease_more($crate::api::share_state::WORK_FACTOR * frame_bytes).await?;

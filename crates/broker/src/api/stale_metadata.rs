@@ -10,7 +10,7 @@ use weir_budget::Holder;
 use weir_net::SMALL_BYTES;
 use weir_protocol::messages::ErrorCode;
 
-use super::table::Handling;
+use super::outcome::Handling;
 use crate::broker::{Broker, Role};
 
 /// Half of the shortest session that Kafka allows by default, because the refusal may be correct.

@@ -8,7 +8,6 @@
 //! cluster member sends the request to the active controller through `forward`. If the broker has to check the request's
 //! content first, the API has one handler for both roles, and its row is marked `forwarding`.
 
-use std::pin::Pin;
 use std::sync::Arc;
 
 use weir_metadata::acl::{Operation, Resource};
@@ -16,13 +15,10 @@ use weir_protocol::messages::ApiKey;
 use weir_protocol::messages::api_key::VersionRange;
 
 use super::error::ConnectionError;
+use super::outcome::Handling;
 use super::request::Request;
-use super::response::Response;
 use super::{denied, forward, handlers, tokens};
 use crate::broker::{MemberRole, Role, StandaloneRole};
-
-/// The boxed future of a handler.
-pub(crate) type Handling = Pin<Box<dyn Future<Output = Result<Option<Response>, ConnectionError>> + Send>>;
 
 /// The memory, in bytes, for the boxed future that detects a client's disconnect while its request is being handled.
 #[cfg(test)]
@@ -324,9 +320,9 @@ pub(super) fn find(code: i16) -> Option<&'static Api> {
     APIS.iter().find(|api| api.key.code() == code)
 }
 
-/// Whether a cluster member sends this API to the active controller.
-pub(super) fn is_forwarded(key: ApiKey) -> bool {
-    find(key.code()).is_some_and(|api| api.is_forwarded)
+/// The APIs that a cluster member sends to the active controller.
+pub(crate) fn forwarded() -> impl Iterator<Item = ApiKey> {
+    APIS.iter().filter(|api| api.is_forwarded).map(|api| api.key)
 }
 
 /// The versions of an API that are supported, on a cluster member or a standalone server.

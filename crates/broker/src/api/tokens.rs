@@ -7,9 +7,8 @@ use weir_metadata::properties::SecurityProtocol;
 use weir_net::sasl::delegation::TokenKey;
 use weir_protocol::messages::{ErrorCode, RenewDelegationTokenResponse};
 
-use super::denied::{Refusal, Responded};
+use super::outcome::{Handling, Refusal, Responded};
 use super::request::Request;
-use super::table::Handling;
 use crate::broker::{Broker, MemberRole, StandaloneRole};
 use crate::cluster::errors::controller_code;
 use crate::runtime::task::block_in_place;

@@ -5,7 +5,7 @@ use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::wire::{EncodeError, Sink, put_array_len, put_empty_tags, put_i32};
 
-use super::denied::Responded;
+use super::outcome::Responded;
 use super::request::Request;
 use super::response::Part;
 use crate::coordinators::errors::Refusal;

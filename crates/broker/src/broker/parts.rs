@@ -94,6 +94,8 @@ pub(crate) struct Network {
     pub(crate) listeners: Vec<AdvertisedListener>,
     /// The supported APIs, as ApiVersions advertises them.
     pub(crate) apis: Vec<(ApiKey, VersionRange)>,
+    /// The APIs that a cluster member sends to the active controller.
+    pub(crate) forwarded_apis: Vec<ApiKey>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) socket_buffers: Arc<SocketBuffers>,
     /// The number of file descriptors that connections may take.

@@ -67,6 +67,7 @@ impl PartBuilder<'_> {
         Network {
             listeners: listeners.iter().map(advertised).collect(),
             apis: table::advertised(self.role.is_member()).collect(),
+            forwarded_apis: table::forwarded().collect(),
             registry: Registry::new(
                 connection_limits(config, &memory.layout.load()),
                 &memory.budgets.connections,

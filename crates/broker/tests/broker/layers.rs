@@ -56,6 +56,12 @@ fn no_module_uses_a_higher_layer() {
 }
 
 #[test]
+fn the_modules_of_the_api_form_no_circle() {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/api");
+    assert_eq!(weir_testkit::modules_in_circles(&directory, "crate::api"), [""; 0]);
+}
+
+#[test]
 fn upward_imports_are_detected() {
     let file = Path::new("replica/read.rs");
     for line in

@@ -7,7 +7,7 @@ use weir_protocol::messages::ApiKey;
 
 use crate::api::context::{CLIENT_ID_POSITION, FIXED_HEADER_BYTES, RequestContext, client_id, client_id_end};
 use crate::api::error::ConnectionError;
-use crate::api::sizes;
+use crate::api::oversized;
 use crate::api::table::{self, Api};
 use crate::broker::Broker;
 
@@ -72,7 +72,7 @@ fn take_size(broker: &Broker, receiver: &mut Receiver, is_first: bool) -> Result
     }
     let (size, limit) = (i32::from_be_bytes(prefix), broker.network.socket_request_max_bytes);
     if size > limit {
-        sizes::note_oversized(broker, &receiver.state, size as usize, rest);
+        oversized::note_oversized(broker, &receiver.state, size as usize, rest);
     }
     if size < FIXED_HEADER_BYTES as i32 || size > limit {
         return Err(ConnectionError::FrameSize { size, limit });

@@ -12,7 +12,6 @@ use weir_protocol::messages::{ApiKey, ErrorCode};
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::{Response, ResponseHeader};
-use crate::api::table;
 use crate::broker::Broker;
 use crate::cluster::member::supported_features;
 
@@ -124,7 +123,7 @@ fn served(broker: &Broker, version: i16) -> ApiVersionsResponse {
 fn offered(broker: &Broker, api: ApiKey, ours: VersionRange) -> Option<ApiVersion> {
     let (mut min, mut max) = (ours.min, ours.max);
     if let Some(member) = broker.role.member()
-        && table::is_forwarded(api)
+        && broker.network.forwarded_apis.contains(&api)
         // Every controller supports Envelope, so known Envelope versions show that this broker has connected to a
         // controller.
         && member.cluster.link.versions(ApiKey::Envelope).is_some()

@@ -19,6 +19,7 @@ use weir_protocol::messages::k32_describe_configs::{
 use weir_protocol::messages::{ApiKey, ErrorCode};
 use weir_protocol::wire::{put_array_len, put_empty_tags, put_i32};
 
+use crate::api::config_changes::protected_by;
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::{Part, Response};
@@ -82,15 +83,6 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         })
         .await?;
     Ok(Some(response))
-}
-
-/// The resource whose ACLs protect the configs of a config resource.
-pub(crate) fn protected_by(config_resource_type: i8, name: &str) -> Resource<'_> {
-    match config_resource_type {
-        resource_type::TOPIC => Resource::Topic(name),
-        resource_type::GROUP => Resource::Group(name),
-        _ => Resource::Cluster,
-    }
 }
 
 /// The additional memory for dynamic broker configs, which may have arbitrary names.

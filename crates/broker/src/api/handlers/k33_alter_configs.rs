@@ -4,7 +4,7 @@ use weir_metadata::controller::to_incremental;
 use weir_protocol::messages::AlterConfigsRequest;
 
 use crate::api::config_changes;
-use crate::api::denied::Responded;
+use crate::api::outcome::Responded;
 use crate::api::request::Request;
 
 pub(crate) async fn handle(mut request: Request) -> Responded {

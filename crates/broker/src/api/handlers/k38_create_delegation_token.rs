@@ -6,7 +6,7 @@ use weir_protocol::messages::{
 };
 use weir_protocol::wire::MAX_STRING_BYTES;
 
-use crate::api::denied::Responded;
+use crate::api::outcome::Responded;
 use crate::api::request::Request;
 use crate::api::{forward, tokens};
 use crate::broker::{Role, StandaloneRole};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use weir_protocol::messages::ExpireDelegationTokenRequest;
 
-use crate::api::denied::Responded;
+use crate::api::outcome::Responded;
 use crate::api::request::Request;
 use crate::api::tokens::change_expiry;
 use crate::broker::StandaloneRole;

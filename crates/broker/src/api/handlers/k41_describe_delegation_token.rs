@@ -7,7 +7,7 @@ use weir_protocol::messages::k41_describe_delegation_token::*;
 use weir_protocol::messages::{DelegationTokenRecord, ErrorCode};
 use weir_protocol::wire::{Sink, put_array_len, put_empty_tags, put_i32};
 
-use crate::api::denied::Responded;
+use crate::api::outcome::Responded;
 use crate::api::request::Request;
 use crate::api::response::Part;
 use crate::api::tokens::{self, split};

@@ -4,7 +4,7 @@
 use weir_protocol::messages::IncrementalAlterConfigsRequest;
 
 use crate::api::config_changes;
-use crate::api::denied::Responded;
+use crate::api::outcome::Responded;
 use crate::api::request::Request;
 
 pub(crate) async fn handle(mut request: Request) -> Responded {

@@ -8,7 +8,7 @@ use weir_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatRes
 
 use super::k11_join_group::client_host;
 use super::k68_consumer_group_heartbeat::encode;
-use crate::api::denied::Responded;
+use crate::api::outcome::Responded;
 use crate::api::request::Request;
 use crate::api::typed_groups::check_share_member;
 use crate::coordinators::errors::Refusal;

@@ -4,7 +4,7 @@ use weir_coordinator::{ConsumerEnvironment, Shard};
 use weir_metadata::acl::Resource;
 use weir_protocol::messages::{ShareDescribedGroup, ShareGroupDescribeRequest};
 
-use crate::api::denied::Responded;
+use crate::api::outcome::Responded;
 use crate::api::request::Request;
 use crate::api::typed_groups::{check_described, describe};
 use crate::coordinators::errors::Refusal;

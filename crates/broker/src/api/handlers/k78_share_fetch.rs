@@ -14,7 +14,7 @@ use weir_coordinator::share::Acquisition;
 use weir_metadata::properties::keys;
 use weir_protocol::messages::{ErrorCode, ShareFetchRequest, ShareFetchResponse};
 
-use crate::api::denied::Responded;
+use crate::api::outcome::Responded;
 use crate::api::request::Request;
 use crate::api::share_session::{PartitionResult, SessionRequest, led_partition};
 use crate::coordinators::errors::Refusal;

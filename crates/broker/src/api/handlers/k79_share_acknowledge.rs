@@ -3,7 +3,7 @@
 use weir_protocol::messages::k79_share_acknowledge::*;
 use weir_protocol::messages::{ErrorCode, ShareFetchNodeEndpoint};
 
-use crate::api::denied::Responded;
+use crate::api::outcome::Responded;
 use crate::api::request::Request;
 use crate::api::share_session::{PartitionResult, SessionRequest};
 use crate::coordinators::errors::Refusal;

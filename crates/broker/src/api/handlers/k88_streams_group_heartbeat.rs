@@ -11,7 +11,7 @@ use weir_protocol::messages::{
 };
 
 use super::k11_join_group::client_host;
-use crate::api::denied::Responded;
+use crate::api::outcome::Responded;
 use crate::api::request::Request;
 use crate::coordinators::errors::Refusal;
 

@@ -15,7 +15,7 @@ use weir_protocol::messages::k90_describe_share_group_offsets::{
 };
 use weir_protocol::messages::{ErrorCode, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 
-use crate::api::denied::Responded;
+use crate::api::outcome::Responded;
 use crate::api::request::Request;
 use crate::api::typed_groups::check_share_group;
 use crate::broker::Broker;

@@ -10,7 +10,7 @@ use weir_protocol::messages::k91_alter_share_group_offsets::{
     AlterShareGroupOffsetsResponseTopic as TopicResult,
 };
 
-use crate::api::denied::Responded;
+use crate::api::outcome::Responded;
 use crate::api::request::Request;
 use crate::api::typed_groups::check_share_group;
 use crate::coordinators::errors::Refusal;

@@ -8,7 +8,7 @@ use weir_protocol::messages::{
     DeleteShareGroupOffsetsResponseTopic as TopicResult, ErrorCode,
 };
 
-use crate::api::denied::Responded;
+use crate::api::outcome::Responded;
 use crate::api::request::Request;
 use crate::api::typed_groups::check_share_group;
 use crate::coordinators::errors::Refusal;

@@ -6,7 +6,7 @@ use weir_protocol::messages::{
     ErrorCode, StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
 };
 
-use crate::api::denied::{Refusal, Responded};
+use crate::api::outcome::{Refusal, Responded};
 use crate::api::request::Request;
 
 const NO_PLUGIN: &str = "Storing a topology description needs a Java plug-in, which this broker cannot load.";
