@@ -49,11 +49,9 @@ pub(crate) struct Message {
 }
 
 impl Write for Message {
-    fn write(&mut self, given: &[u8]) -> io::Result<usize> {
-        let advised = matches!(self.level, Level::ERROR | Level::WARN).then(|| with_advice(given)).flatten();
-        let bytes = advised.as_ref().map_or(given, String::as_bytes);
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if !self.is_journal {
-            return io::stderr().write_all(bytes).map(|()| given.len());
+            return io::stderr().write_all(bytes).map(|()| bytes.len());
         }
         let prefix = match self.level {
             Level::ERROR => b"<3>",
@@ -68,22 +66,12 @@ impl Write for Message {
             prefixed.extend_from_slice(prefix);
             prefixed.extend_from_slice(line);
         }
-        io::stderr().write_all(&prefixed).map(|()| given.len())
+        io::stderr().write_all(&prefixed).map(|()| bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
         io::stderr().flush()
     }
-}
-
-/// Adds to a message, as text or as JSON, how its advice is followed where this server runs.
-fn with_advice(message: &[u8]) -> Option<String> {
-    let message = std::str::from_utf8(message).ok()?.trim_end();
-    let advice = weir_broker::local_advice(message)?;
-    Some(match message.strip_suffix('}').filter(|it| it.starts_with('{')) {
-        Some(fields) => format!("{fields},\"advice\":{}}}\n", serde_json::Value::from(advice)),
-        None => format!("{message} ({advice})\n"),
-    })
 }
 
 /// Whether a line of the log, as text or as JSON, forwards an error of a child JVM.

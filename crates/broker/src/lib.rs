@@ -28,6 +28,6 @@ pub use server::{
     memory_limit_bytes, ownership_warnings, plan_of, query_java_providers, raise_descriptor_limit,
     startup_plan, stored_children,
 };
-pub use telemetry::advice::local_advice;
+pub use telemetry::advice::{SET_BUDGET, SET_PROPERTY};
 pub use telemetry::log_levels::control_log_levels;
 pub use telemetry::progress::observe_progress;

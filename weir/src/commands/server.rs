@@ -11,7 +11,7 @@ use std::time::Duration;
 use clap::Args;
 use tokio::runtime::Runtime;
 use tokio::sync::{Notify, oneshot};
-use weir_broker::{BudgetFit, Server, ServerError, SoleVoter};
+use weir_broker::{BudgetFit, SET_BUDGET, SET_PROPERTY, Server, ServerError, SoleVoter};
 use weir_metadata::properties::{BrokerConfig, Note, NoteLevel, PropertySet, keys};
 
 use super::server_signals::{HangUp, Request, Signals};
@@ -71,7 +71,10 @@ fn serve(arguments: &Arguments, logger: Logger, hang_up: HangUp, notifier: &Noti
         let notifier = notifier.clone();
         weir_broker::observe_progress(move |step, wait| notifier.progress(step, wait));
     }
-    let (loaded, environment, written) = arguments.properties.load_for_server()?;
+    let (loaded, environment, written) = arguments
+        .properties
+        .load_for_server()
+        .map_err(|failure| Failure { reason: format!("{}{SET_PROPERTY}", failure.reason), ..failure })?;
     logger.configure(loaded.config.get(keys::LOGGING_LEVEL).as_deref()).map_err(Failure::misconfiguration)?;
     tracing::info!(version = env!("CARGO_PKG_VERSION"), pid = std::process::id(), "starting weir");
     if cfg!(unoptimized) {
@@ -147,8 +150,8 @@ fn plan(
     let BudgetFit { config, can_grow, note, .. } =
         weir_broker::fit_budget(config, container_limit, min_bytes).map_err(Failure::misconfiguration)?;
     log_notes(note.iter());
-    let layout =
-        weir_broker::plan_of(&config).map_err(|error| Failure::misconfiguration(error.to_string()))?;
+    let layout = weir_broker::plan_of(&config)
+        .map_err(|error| Failure::misconfiguration(format!("{error}{SET_BUDGET}")))?;
     let runtime =
         weir_broker::runtime(&layout, crate::allocator::spread_over_arenas(layout.allocator_arenas()))
             .map_err(|error| Failure::transient(format!("cannot start the runtime: {error}")))?;

@@ -16,6 +16,7 @@ use super::share::SHARE_STATE_TOPIC;
 use super::transactions::TRANSACTION_STATE_TOPIC;
 use crate::replica::replay::{ReplayError, StoredBatch};
 use crate::replica::{Partition, Topics};
+use crate::telemetry::advice::SET_BUDGET;
 
 /// The number of record keys that are sampled over all partitions of a coordinator's internal topic. It makes the topic's
 /// memory estimate accurate to a few percent.
@@ -98,7 +99,7 @@ impl Forecast {
         (self.unestimated > 0).then(|| {
             format!(
                 "this broker may be unable to hold the groups and transactions that it would inherit: it has no memory \
-                 to estimate {} of the coordinator partitions that it follows; raise memory.budget.bytes, which needs \
+                 to estimate {} of the coordinator partitions that it follows; raise memory.budget.bytes{SET_BUDGET}, which needs \
                  no restart",
                 self.unestimated
             )

@@ -108,12 +108,7 @@ fn cluster_membership(broker: &Broker, health: &mut Value) -> Status {
 }
 
 fn reported_problems(broker: &Broker, health: &mut Value) -> Status {
-    let mut problems = broker.telemetry.problems.current();
-    for reason in problems.values_mut() {
-        if let Some(advice) = crate::telemetry::advice::local_advice(reason) {
-            *reason = format!("{reason} ({advice})");
-        }
-    }
+    let problems = broker.telemetry.problems.current();
     health["problems"] = json!(problems);
     Status::Degraded.when(!problems.is_empty())
 }

@@ -7,7 +7,7 @@ use weir_jvm::Supervisor;
 use weir_metadata::image::{NO_LEADER, Partition};
 
 use crate::broker::Broker;
-use crate::telemetry::advice::Deployment;
+use crate::telemetry::advice::SET_BUDGET;
 use crate::telemetry::shortage::{SHORTAGE, Shortage};
 
 /// Remembers that the broker has caught up.
@@ -47,11 +47,10 @@ fn check_state(broker: &Broker) -> Result<(), Cow<'static, str>> {
     let shortage = SHORTAGE.lock().clone();
     match shortage.filter(|it| it.budget_bytes >= broker.layout().plan.limit) {
         Some(Shortage { text, .. }) if lacks_memory || is_member => Err(format!("memory: {text}\n").into()),
-        _ if lacks_memory => {
-            let text = "the stored groups and transactions do not fit; raise memory.budget.bytes";
-            let advice = Deployment::current().set_budget().map(|it| format!(" ({it})")).unwrap_or_default();
-            Err(format!("memory: {text}{advice}\n").into())
-        }
+        _ if lacks_memory => Err(format!(
+            "memory: the stored groups and transactions do not fit; raise memory.budget.bytes{SET_BUDGET}\n"
+        )
+        .into()),
         _ if !is_member && counts.iter().any(|it| it.loading > 0) => {
             Err("starting: the coordinators are loading their state\n".into())
         }

@@ -19,6 +19,7 @@ use super::software::{Place, Software, SoftwareTable};
 use crate::plan::CONNECTION_BYTES;
 use crate::runtime::task::Task;
 use crate::telemetry::Telemetry;
+use crate::telemetry::advice::RAISE_DESCRIPTOR_LIMIT;
 use crate::telemetry::rate::Rate;
 
 /// The number of connections for which the registry's tables always keep capacity.
@@ -64,7 +65,9 @@ impl Bound {
         match self {
             Bound::Property => format!("max.connections = {limit}"),
             Bound::Descriptors => {
-                format!("the file descriptor limit allows {limit} connections; raise ulimit -n")
+                format!(
+                    "the file descriptor limit allows {limit} connections; raise ulimit -n{RAISE_DESCRIPTOR_LIMIT}"
+                )
             }
             Bound::Memory => format!("the memory plan allows {limit} connections; raise memory.budget.bytes"),
         }

@@ -6,6 +6,7 @@ use weir_budget::{Holder, Lease};
 use weir_net::tls::{Certificate, TlsConfigError, TlsSettings};
 
 use crate::plan::TlsBudgets;
+use crate::telemetry::advice::SET_BUDGET;
 
 /// The memory needed per byte of a TLS key store or trust store, for the copies that exist while it is decoded.
 const LOADING_BYTES_PER_BYTE: u64 = 8;
@@ -87,7 +88,8 @@ impl Source {
         load: impl FnOnce(&TlsSettings) -> Result<T, TlsConfigError>,
         heap_bytes: impl FnOnce(&T) -> u64,
     ) -> Result<(T, Lease), String> {
-        let no_memory = |error| format!("no memory for its stores: {error}; raise memory.budget.bytes");
+        let no_memory =
+            |error| format!("no memory for its stores: {error}; raise memory.budget.bytes{SET_BUDGET}");
         let holder = Holder::new("tls stores", 0);
         let lease = |bytes| {
             budgets.sessions.try_lease(bytes, holder).or_else(|_| budgets.handshakes.try_lease(bytes, holder))

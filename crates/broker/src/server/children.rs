@@ -13,6 +13,7 @@ use weir_tier::store::{PluginConfig, StoreKind};
 use super::config::dynamic_configs;
 use crate::cluster::quorum;
 use crate::plan::ChildPlan;
+use crate::telemetry::advice::INSTALL_JAVA;
 
 const MIB: u64 = 1 << 20;
 
@@ -130,7 +131,7 @@ pub(super) fn installation(config: &BrokerConfig, program: Program) -> Result<In
             Some(class) => format!("the storage plug-in {class} runs"),
             None => "a combined node runs Apache Kafka's controller".to_owned(),
         };
-        format!("{what} in a JVM, on Kafka's jars: {reason}")
+        format!("{what} in a JVM, on Kafka's jars: {reason}{INSTALL_JAVA}")
     })
 }
 

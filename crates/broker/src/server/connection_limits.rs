@@ -8,6 +8,7 @@ use weir_metadata::properties::{BrokerConfig, keys};
 use super::memory_plan::plan_of;
 use crate::net::registry::{Bound, ConnectionLimits};
 use crate::plan::Layout;
+use crate::telemetry::advice::{RAISE_DESCRIPTOR_LIMIT, SET_BUDGET};
 
 /// The limit that is set with the listener's prefix. It applies in addition to the broker-wide one.
 pub(super) fn listener_limit(config: &BrokerConfig, listener: &str, property: &str) -> Option<u32> {
@@ -23,7 +24,7 @@ pub(super) fn connection_limits(config: &BrokerConfig, layout: &Layout) -> Conne
         tracing::warn!(
             property = keys::MAX_CONNECTIONS.name,
             "{wanted} connections exceed the available memory or file descriptors; the limit is {planned}. \
-             Raise memory.budget.bytes or ulimit -n"
+             Raise memory.budget.bytes{SET_BUDGET} or ulimit -n{RAISE_DESCRIPTOR_LIMIT}"
         );
     }
     let mut overrides = HashMap::new();

@@ -9,6 +9,7 @@ use super::coordinator_sizes::Recorder;
 use crate::broker::Broker;
 use crate::coordinators::failover::Forecast;
 use crate::runtime::{delaying_interval, now_ms};
+use crate::telemetry::advice::SET_BUDGET;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// How much of each check interval may be spent reading the coordinator partitions that this broker follows.
@@ -68,7 +69,7 @@ fn failover_shortage(broker: &Broker, forecast: &Forecast) -> Option<String> {
     (inherited > 0 && needed > capacity).then(|| {
         format!(
             "if broker {leader} stops, this broker could not hold the groups and transactions that it would inherit: \
-             they need about {:.1} MiB with its own, and {:.1} MiB are available; raise memory.budget.bytes, which \
+             they need about {:.1} MiB with its own, and {:.1} MiB are available; raise memory.budget.bytes{SET_BUDGET}, which \
              needs no restart",
             needed as f64 / MIB,
             capacity as f64 / MIB

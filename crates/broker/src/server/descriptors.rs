@@ -10,6 +10,7 @@ use super::error::ServerError;
 use super::{membership, tiering};
 use crate::plan::{Layout, Work};
 use crate::replica::read::EVICTED_FILES_DIVISOR;
+use crate::telemetry::advice::RAISE_DESCRIPTOR_LIMIT;
 
 /// File descriptors reserved for everything other than connections and segments.
 const RESERVED_DESCRIPTORS: u64 = 256;
@@ -112,7 +113,7 @@ impl Descriptors {
                 connections,
                 wanted = max_connections,
                 limit,
-                "the file descriptor limit (ulimit -n) allows fewer connections than {}",
+                "the file descriptor limit (ulimit -n) allows fewer connections than {}{RAISE_DESCRIPTOR_LIMIT}",
                 if set { "max.connections" } else { "the memory plan" }
             );
         }

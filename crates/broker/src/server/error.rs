@@ -5,13 +5,18 @@ use weir_metadata::properties::Listener;
 use weir_storage::StorageError;
 
 use crate::cluster::quorum::{ControllerError, MetadataLogError};
+use crate::telemetry::advice::{RAISE_DESCRIPTOR_LIMIT, SET_BUDGET};
+
+fn storage_advice(error: &StorageError) -> &dyn std::fmt::Display {
+    if matches!(error, StorageError::SegmentsExceedBudget { .. }) { &SET_BUDGET } else { &"" }
+}
 
 /// Why a server does not start or stop as it should.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ServerError {
     /// The memory plan does not fit in the memory budget.
-    #[error(transparent)]
+    #[error("{0}{SET_BUDGET}")]
     Plan(#[from] PlanError),
     /// The table of budgets is inconsistent. This is a bug in the broker.
     #[error("budgets: {0}")]
@@ -23,7 +28,7 @@ pub enum ServerError {
     #[error("log.dirs: {0}")]
     LogDirs(StorageError),
     /// The logs cannot be read or closed.
-    #[error(transparent)]
+    #[error("{0}{advice}", advice = storage_advice(.0))]
     Storage(#[from] StorageError),
     /// The metadata log cannot be used.
     #[error("{0}")]
@@ -43,7 +48,7 @@ pub enum ServerError {
     /// The metadata on disk exceeds a configured limit.
     #[error(
         "the metadata log has {count} {what}, and {property} = {limit}: set {property} to {count} or more, \
-         and raise memory.budget.bytes if the memory plan no longer fits"
+         and raise memory.budget.bytes{SET_BUDGET} if the memory plan no longer fits"
     )]
     Limit {
         /// The kind of item of which the metadata log contains more than a broker property allows.
@@ -57,7 +62,7 @@ pub enum ServerError {
     },
     /// The metadata on disk does not fit in the memory budget.
     #[error(
-        "{partitions} partitions and {bytes} bytes of metadata do not fit in memory.budget.bytes = {budget_bytes}: raise it"
+        "{partitions} partitions and {bytes} bytes of metadata do not fit in memory.budget.bytes = {budget_bytes}: raise it{SET_BUDGET}"
     )]
     #[non_exhaustive]
     MetadataExceedsBudget {
@@ -73,7 +78,9 @@ pub enum ServerError {
     #[error("the cluster's metadata and this broker's replicas need more than the lowered default budget")]
     LoweredBudgetTooSmall,
     /// The process may not open enough files.
-    #[error("the file descriptor limit is {limit}, but at least {least} are needed: raise it (ulimit -n)")]
+    #[error(
+        "the file descriptor limit is {limit}, but at least {least} are needed: raise it (ulimit -n){RAISE_DESCRIPTOR_LIMIT}"
+    )]
     TooFewDescriptors {
         /// The process's current limit on file descriptors.
         limit: u64,

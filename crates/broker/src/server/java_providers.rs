@@ -6,6 +6,7 @@ use weir_jvm::{Installation, Launch, Program, ProvidedValues, ProviderQuery};
 use weir_metadata::properties::{Key, PropertySet, Scope, Value, keys, lookup};
 
 use super::children;
+use crate::telemetry::advice::INSTALL_JAVA;
 
 const NEEDS_JVM: &str = "a JVM with Kafka's jars is needed";
 /// Part of the error for a directory of jars that may be on a disk that is not mounted yet.
@@ -32,7 +33,7 @@ pub fn query_java_providers(
     let libs = written.get(keys::KAFKA_LIBS.name).map(|it| it.value.trim());
     let installation = Installation::find(libs).map_err(|reason| {
         let classes = Vec::from_iter(queries.iter().map(|it| it.class.as_str())).join(", ");
-        format!("{NEEDS_JVM} to run {classes}: {reason}")
+        format!("{NEEDS_JVM} to run {classes}: {reason}{INSTALL_JAVA}")
     })?;
     let (heap, timeout) = (keys::KAFKA_PROVIDER_HEAP_BYTES, keys::KAFKA_PROVIDER_TIMEOUT_MS);
     let (heap_name, timeout_name) = (heap.name, timeout.name);

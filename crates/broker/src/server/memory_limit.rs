@@ -8,7 +8,7 @@ use weir_metadata::properties::keys;
 use crate::broker::Broker;
 use crate::plan::Layout;
 use crate::runtime::machine;
-use crate::telemetry::advice::Deployment;
+use crate::telemetry::advice::{Deployment, SET_BUDGET};
 
 const MIB: u64 = 1 << 20;
 /// The name under which `/health` reports that the plan does not fit.
@@ -31,7 +31,7 @@ pub fn check_memory_limit(layout: &Layout) -> Option<String> {
     });
     Some(format!(
         "the memory plan exceeds the memory of {}, so the OOM killer may stop this broker: the limit is {} MiB, but the plan \
-         needs {} MiB ({} MiB of budget [{}], {} MiB of socket buffers [{}]{}); {}, or lower these properties",
+         needs {} MiB ({} MiB of budget [{}], {} MiB of socket buffers [{}]{}); {}, or lower these properties{SET_BUDGET}",
         limit.of,
         limit.bytes / MIB,
         mib(layout.container_bytes()),

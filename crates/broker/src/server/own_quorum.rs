@@ -24,6 +24,7 @@ use weir_metadata::properties::standalone::{UnidentifiedServer, has_dynamic_quor
 
 use super::error::ServerError;
 use crate::cluster::quorum::{StoredQuorum, stored_quorum};
+use crate::telemetry::advice::ENABLE_CONTROLLER;
 
 /// How long a first startup waits for the bootstrap server's name to resolve.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -94,7 +95,7 @@ pub(super) fn check_directory(config: &BrokerConfig) -> Result<StoredQuorum, Str
         Some(StoredQuorum::WithoutVoters) => Err(format!(
             "{dir} was formatted without voters (kafka-storage.sh format --no-initial-controllers), so this node is meant to \
              join other controllers. A standalone server would start a second cluster. To join as a combined node, set \
-             kafka.controller.enable=true; to join as a broker, set process.roles=broker; for a standalone server, format an \
+             kafka.controller.enable=true{ENABLE_CONTROLLER}; to join as a broker, set process.roles=broker; for a standalone server, format an \
              empty directory with --standalone, or let weir format it"
         )),
         stored => Ok(stored.unwrap_or(StoredQuorum::Unknown)),

@@ -2,9 +2,10 @@
 //!
 //! The scripts and the unit in `packaging/` name that place in the environment variable `WEIR_DEPLOYMENT`.
 //!
-//! Each piece of advice is a method of [`Deployment`], which a message calls. The crates below the broker cannot
-//! call them, so a message that names one of [`SETTINGS`] gets that setting's advice when it is shown.
+//! A message asks for its own advice, through a method of [`Deployment`] or an [`Advice`] in its format string. For an error
+//! of a lower crate, the code that reports it does.
 
+use std::fmt;
 use std::sync::LazyLock;
 
 use weir_metadata::properties::keys;
@@ -90,7 +91,7 @@ impl Deployment {
         }
     }
 
-    pub(crate) fn set_budget(self) -> Option<&'static str> {
+    fn set_budget(self) -> Option<&'static str> {
         match self {
             Chart => Some("the budget follows from the chart's value `memory`"),
             Strimzi => Some("the budget follows from the node pool's `resources` and `jvmOptions`"),
@@ -115,7 +116,8 @@ impl Deployment {
             Chart => Some("in the chart, properties go into the value `config`"),
             Strimzi => Some("under Strimzi, properties go into spec.kafka.config"),
             Systemd => Some("the service reads its properties from /etc/weir/server.properties"),
-            Image | CommandLine => None,
+            Image => Some("a container takes properties as variables, such as KAFKA_MEMORY_BUDGET_BYTES"),
+            CommandLine => None,
         }
     }
 
@@ -129,31 +131,27 @@ impl Deployment {
     }
 }
 
-/// How to change a setting in a deployment, or `None` if the setting's name says enough there.
-type SettingAdvice = fn(Deployment) -> Option<&'static str>;
+/// How to change a setting where this server runs. It is displayed in parentheses after a space, or not at all if the setting's
+/// name says enough there.
+#[derive(Clone, Copy, Debug)]
+pub struct Advice(fn(Deployment) -> Option<&'static str>);
 
-/// These are names that users type, and so are stable. Never add prose, which can be reworded.
-const SETTINGS: [(&str, SettingAdvice); 7] = [
-    (keys::MEMORY_BUDGET_BYTES.name, Deployment::set_budget),
-    ("ulimit -n", Deployment::raise_descriptor_limit),
-    ("--override ", Deployment::set_property),
-    (keys::SKIP_CORRUPT_COORDINATOR_BATCHES.name, Deployment::set_property),
-    (keys::KAFKA_CONTROLLER_ENABLE.name, Deployment::enable_controller),
-    ("KAFKA_HOME", Deployment::install_java),
-    ("JAVA_HOME", Deployment::install_java),
-];
+pub const SET_BUDGET: Advice = Advice(Deployment::set_budget);
+pub const SET_PROPERTY: Advice = Advice(Deployment::set_property);
+pub(crate) const RAISE_DESCRIPTOR_LIMIT: Advice = Advice(Deployment::raise_descriptor_limit);
+pub(crate) const ENABLE_CONTROLLER: Advice = Advice(Deployment::enable_controller);
+pub(crate) const INSTALL_JAVA: Advice = Advice(Deployment::install_java);
 
-/// How to change the settings that `message` names where this server runs, if that differs from a command line.
-#[doc(hidden)]
-pub fn local_advice(message: &str) -> Option<String> {
-    translate(Deployment::current(), message)
+impl Advice {
+    pub(crate) fn text(self) -> Option<&'static str> {
+        self.0(Deployment::current())
+    }
 }
 
-fn translate(deployment: Deployment, message: &str) -> Option<String> {
-    let named = SETTINGS.iter().filter(|(name, _)| message.contains(name));
-    let mut found: Vec<_> = named.filter_map(|(_, advice)| advice(deployment)).collect();
-    found.dedup();
-    (!found.is_empty()).then(|| found.join("; "))
+impl fmt::Display for Advice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.text().map_or(Ok(()), |text| write!(f, " ({text})"))
+    }
 }
 
 #[cfg(test)]
@@ -162,23 +160,14 @@ mod tests {
 
     #[test]
     fn advice_names_the_setting_of_its_deployment() {
-        let message = "raise memory.budget.bytes and ulimit -n";
-        for (deployment, setting) in
-            [(Chart, "`memory`"), (Strimzi, "jvmOptions"), (Image, "--ulimit"), (Systemd, "LimitNOFILE=")]
-        {
-            assert!(translate(deployment, message).unwrap().contains(setting));
-            assert_eq!(translate(deployment, "a login has failed"), None);
-        }
-        assert_eq!(translate(CommandLine, message), None);
-    }
-
-    #[test]
-    fn settings_with_the_same_advice_get_it_once() {
-        let property = "skip.corrupt.coordinator.batches=true";
-        for deployment in [Chart, Strimzi, Systemd] {
-            for message in [property, &format!("--override {property}")] {
-                assert_eq!(translate(deployment, message).as_deref(), deployment.set_property());
-            }
+        for (deployment, advice, setting) in [
+            (Chart, SET_BUDGET, "`memory`"),
+            (Strimzi, SET_BUDGET, "jvmOptions"),
+            (Image, RAISE_DESCRIPTOR_LIMIT, "--ulimit"),
+            (Systemd, RAISE_DESCRIPTOR_LIMIT, "LimitNOFILE="),
+        ] {
+            assert!(advice.0(deployment).unwrap().contains(setting));
+            assert_eq!(advice.0(CommandLine), None);
         }
     }
 }

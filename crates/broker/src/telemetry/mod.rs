@@ -82,7 +82,8 @@ impl Telemetry {
     pub(crate) fn limit_reached(&self, property: &'static str, what: &dyn std::fmt::Display) {
         self.metrics.limit_reached(property);
         if let Some(suppressed) = self.limit_log.allow(property) {
-            tracing::warn!(property, suppressed, "limit reached: {what}");
+            let advice = advice::SET_BUDGET.text().filter(|_| property == keys::MEMORY_BUDGET_BYTES.name);
+            tracing::warn!(property, suppressed, advice, "limit reached: {what}");
         }
     }
 

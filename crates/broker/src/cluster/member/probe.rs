@@ -9,6 +9,7 @@ use weir_protocol::messages::{ApiKey, ApiVersionsRequest, DescribeClusterRequest
 
 use super::{check_features, discovery, millis};
 use crate::net::peer::{Dialer, Endpoint, PeerError};
+use crate::telemetry::advice::ENABLE_CONTROLLER;
 
 /// The value of `DescribeClusterRequest::endpoint_type` that asks for controllers.
 const CONTROLLERS: i8 = 2;
@@ -67,7 +68,7 @@ pub(crate) async fn probe(
             "Check that the controllers are running, and controller.quorum.voters or \
              controller.quorum.bootstrap.servers and the security settings of listener {}. The controllers must be Apache \
              Kafka or combined nodes: a single weir node with process.roles=broker,controller is a standalone server, not a \
-             controller for other brokers, unless it has kafka.controller.enable=true",
+             controller for other brokers, unless it has kafka.controller.enable=true{ENABLE_CONTROLLER}",
             dialer.listener_name()
         );
         if permanent == controllers.len() {
@@ -78,13 +79,14 @@ pub(crate) async fn probe(
                 "no controller was reached within {property}={limit_ms} ({reasons}). {advice}"
             ));
         } else if logged.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
-            let hint = match controllers.len() == 1 && !config.is_combined_node() {
-                true => {
-                    "; if that node is weir with both roles, it is a standalone server until it has kafka.controller.enable=true"
-                }
-                false => "",
+            let (hint, advice) = match controllers.len() == 1 && !config.is_combined_node() {
+                true => (
+                    "; if that node is weir with both roles, it is a standalone server until it has kafka.controller.enable=true",
+                    ENABLE_CONTROLLER.text(),
+                ),
+                false => ("", None),
             };
-            tracing::warn!("waiting for the controllers ({reasons}){hint}");
+            tracing::warn!(advice, "waiting for the controllers ({reasons}){hint}");
             logged = Some(Instant::now());
         }
         tokio::time::sleep(ROUND_PAUSE).await;

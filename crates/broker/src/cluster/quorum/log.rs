@@ -22,6 +22,7 @@ use weir_storage::{Log, LogConfig, LogDir, LogOptions, LogShared, StorageError, 
 use super::voters::{Quorum, Voter};
 use super::{snapshot, state};
 use crate::replica::replay::{ReplayError, for_each_batch};
+use crate::telemetry::advice::{ENABLE_CONTROLLER, SET_BUDGET};
 
 /// The name of the metadata topic. With the suffix `-0`, it is also the name of the metadata log's directory.
 pub(crate) const TOPIC: &str = "__cluster_metadata";
@@ -56,7 +57,7 @@ pub(crate) enum MetadataLogError {
     #[error(
         "the metadata log in {0} belongs to a quorum with other controllers, and a standalone server \
          supports only a quorum of itself; for the directory of a broker in a cluster, set \
-         process.roles=broker, and for that of a combined node, kafka.controller.enable=true"
+         process.roles=broker, and for that of a combined node, kafka.controller.enable=true{ENABLE_CONTROLLER}"
     )]
     SharedQuorum(PathBuf),
     /// This broker is not a voter, but it found a metadata log that a voter of the quorum wrote.
@@ -74,7 +75,7 @@ pub(crate) enum MetadataLogError {
     )]
     Diverged { dir: PathBuf, offset: i64, committed: i64 },
     /// The metadata image does not fit in its budget.
-    #[error("{what}: {0}; raise memory.budget.bytes or max.metadata.bytes", what = super::NO_MEMORY)]
+    #[error("{what}: {0}; raise memory.budget.bytes{SET_BUDGET} or max.metadata.bytes", what = super::NO_MEMORY)]
     Memory(weir_budget::BudgetError),
     /// The metadata log was written by newer software, with an unsupported `kraft.version`.
     #[error(

@@ -31,6 +31,7 @@ use weir_storage::StorageError;
 use super::{Coordinator, Runtime, Slot, SlotState};
 use crate::replica::Partition;
 use crate::replica::replay::{ReplayError, StoredBatch};
+use crate::telemetry::advice::{SET_BUDGET, SET_PROPERTY};
 
 /// How long after a failed load a coordinator partition is read again.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
@@ -84,13 +85,13 @@ enum LoadError {
     #[error(transparent)]
     Read(#[from] ReplayError),
     #[error(
-        "{0}; restore the segment, or restart with {property}=true to discard the records in that batch",
+        "{0}; restore the segment, or restart with {property}=true to discard the records in that batch{SET_PROPERTY}",
         property = keys::SKIP_CORRUPT_COORDINATOR_BATCHES.name
     )]
     Corrupt(ReplayError),
     #[error("reading a batch needs {needed} bytes: {error}")]
     Batch { needed: u64, error: BudgetError },
-    #[error("{0}; raise memory.budget.bytes, which needs no restart")]
+    #[error("{0}; raise memory.budget.bytes{SET_BUDGET}, which needs no restart")]
     Full(ShardError),
     #[error("this broker is no longer the coordinator for the partition")]
     GivenUp,

@@ -17,6 +17,7 @@ use weir_coordinator::transaction::TransactionShard;
 
 use super::{TransactionCoordinator, Transactions};
 use crate::coordinators::runtime::Slot;
+use crate::telemetry::advice::SET_BUDGET;
 
 /// The number of transactional ids per shard that one eviction step compares by age.
 const CANDIDATES: usize = 32;
@@ -168,7 +169,7 @@ impl Transactions {
             *logged = Some(Instant::now());
             tracing::warn!(
                 "memory is short: evicting transactional ids that have been idle for {} s or more; to keep them \
-                 longer, raise memory.budget.bytes, which needs no restart",
+                 longer, raise memory.budget.bytes{SET_BUDGET}, which needs no restart",
                 crate::runtime::now_ms().saturating_sub(update_ms).max(0) / 1000
             );
         }

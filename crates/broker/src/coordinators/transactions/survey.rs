@@ -12,6 +12,7 @@ use weir_coordinator::transaction::{OpenTransaction, ProducerTraces};
 
 use super::Transactions;
 use crate::replica::Topics;
+use crate::telemetry::advice::SET_BUDGET;
 
 /// The memory for one producer id in the startup survey's map, or for one open transaction in that producer's list.
 const ENTRY_BYTES: u64 = 128;
@@ -73,7 +74,7 @@ impl Transactions {
         }
         if unchecked > 0 {
             tracing::warn!(
-                "{unchecked} open transactions are not checked against their state; raise memory.budget.bytes"
+                "{unchecked} open transactions are not checked against their state; raise memory.budget.bytes{SET_BUDGET}"
             );
         }
         survey.lease = (!survey.producers.is_empty()).then_some(lease);

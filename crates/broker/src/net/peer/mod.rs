@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use weir_budget::BudgetError;
 use weir_net::FrameError;
+
+use crate::telemetry::advice::SET_BUDGET;
 pub(crate) use weir_rpc::Request as PeerRequest;
 
 pub(crate) use self::connection::{PeerConnection, PeerResponse};
@@ -47,7 +49,7 @@ pub(crate) enum PeerError {
     Stream(#[from] FrameError),
     #[error("no response within {} ms", .0.as_millis())]
     Timeout(Duration),
-    #[error("{0}; raise memory.budget.bytes")]
+    #[error("{0}; raise memory.budget.bytes{SET_BUDGET}")]
     Memory(#[from] BudgetError),
     /// This broker and the peer have no API version in common, or a message cannot be encoded or decoded.
     #[error("{0}")]

@@ -48,6 +48,7 @@ use crate::net::peer::Peers;
 use crate::runtime::delaying_interval;
 use crate::runtime::task::Task;
 use crate::telemetry::Telemetry;
+use crate::telemetry::advice::SET_BUDGET;
 
 /// The memory for a followed partition: its entries in tables that may be half empty, and in a full fetch request.
 pub(super) const FOLLOWED_BYTES: u64 = 512;
@@ -260,7 +261,8 @@ impl Table {
     /// Degrades `/health` while a replica fetcher is stuck, or while there are `refused` partitions, which have no fetcher
     /// for lack of memory.
     fn report(&self, refused: usize) {
-        let no_memory = || format!("no memory to replicate {refused} partitions; raise memory.budget.bytes");
+        let no_memory =
+            || format!("no memory to replicate {refused} partitions; raise memory.budget.bytes{SET_BUDGET}");
         let stuck = || self.fetchers.values().find_map(|it| it.problem.lock().clone());
         let problems = &self.context.telemetry.problems;
         match (refused > 0).then(no_memory).or_else(stuck) {

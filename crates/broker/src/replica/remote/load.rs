@@ -15,6 +15,7 @@ use weir_tier::metadata::{PartitionId, SegmentState, SegmentTable};
 use weir_tier::store::Store;
 
 use crate::replica::replay::{ReplayError, StoredBatch, for_each_batch_in};
+use crate::telemetry::advice::SET_BUDGET;
 
 /// Creates the per-partition tables of remote segments for one remote store.
 pub(crate) struct Tables {
@@ -58,7 +59,7 @@ pub(crate) struct LoadedPartition {
 pub(crate) enum LoadError {
     #[error(transparent)]
     Replay(#[from] ReplayError),
-    #[error("the remote segments do not fit in memory.budget.bytes; raise it: {0}")]
+    #[error("the remote segments do not fit in memory.budget.bytes; raise it{SET_BUDGET}: {0}")]
     Memory(#[from] BudgetError),
     #[error("{0}")]
     Unusable(String),

@@ -6,6 +6,7 @@ use weir_storage::StorageError;
 use weir_tier::store::StoreError;
 
 use crate::replica::replay::ReplayError;
+use crate::telemetry::advice::SET_BUDGET;
 
 /// The key of the object that an operator creates in the remote store to accept that the store's segments are permanently
 /// lost.
@@ -18,7 +19,9 @@ pub(crate) enum TaskError {
     Store(#[from] StoreError),
     #[error(transparent)]
     Storage(#[from] StorageError),
-    #[error("no memory for another remote segment; raise memory.budget.bytes or segment.bytes: {0}")]
+    #[error(
+        "no memory for another remote segment; raise memory.budget.bytes{SET_BUDGET} or segment.bytes: {0}"
+    )]
     Memory(#[from] BudgetError),
     #[error("cannot use {METADATA_TOPIC}: {0}")]
     Metadata(String),

@@ -14,6 +14,7 @@ use weir_budget::{Budget, BudgetError, Holder, Lease};
 use crate::net::registry::Registry;
 use crate::plan::CONNECTION_BYTES;
 use crate::telemetry::Telemetry;
+use crate::telemetry::advice::SET_BUDGET;
 
 /// The base memory for one SASL login in progress: its future, its entries in the tables of pending logins, and a small
 /// response.
@@ -144,7 +145,7 @@ impl Login {
             let limit = logins.limit_bytes;
             return Err(format!(
                 "the login needs {total} bytes, and the limit for all logins is {limit}; raise \
-                 memory.budget.bytes"
+                 memory.budget.bytes{SET_BUDGET}"
             ));
         }
         while self.lease.bytes() < bytes {

@@ -29,6 +29,7 @@ use self::settings::Settings;
 use crate::broker::Broker;
 use crate::plan::THREAD_BYTES;
 use crate::runtime::{delaying_interval, now_ms};
+use crate::telemetry::advice::SET_BUDGET;
 
 const HOLDER: Holder = Holder::new("Cruise Control reporter", 0);
 /// How often `metric.reporters`, which is a dynamic config, is read.
@@ -43,7 +44,7 @@ const BROKER_BYTES: u64 = 64 << 10;
 /// Why a report was not written.
 #[derive(Debug, thiserror::Error)]
 enum ReportError {
-    #[error("{0}; raise memory.budget.bytes")]
+    #[error("{0}; raise memory.budget.bytes{SET_BUDGET}")]
     Memory(#[from] BudgetError),
     #[error("{0}")]
     Client(#[from] weir_client::Error),
