@@ -57,7 +57,7 @@ def test_a_limit_that_cannot_be_used_is_explained(test):
     for properties in ([], COMBINED, ["max.partitions=100000"]):
         refused = plan("--container-limit=20MiB", properties=properties)
         equal(refused.returncode, 1, "the exit code")
-        needed = int(re.search(r"raise it to at least (\d+) MiB", refused.stderr)[1])
+        needed = int(re.search(r"a container of at least (\d+) MiB", refused.stderr)[1])
         equal(fitted(needed, properties)["container_bytes"], needed * MIB, "the plan for the limit that the error names")
     check("that property is set" in plan("--container-limit=2GiB", properties=["memory.budget.bytes=64MiB"]).stderr, "two budgets are accepted")
     equal([plan(f"--container-limit={it}").returncode for it in ("2 gigs", "0", str(2**63 - 1))], [2, 1, 0], "the exit codes")

@@ -5,13 +5,13 @@
 
 use weir_budget::PlanError;
 use weir_metadata::image::MetadataImage;
-use weir_metadata::properties::{BrokerConfig, Note, NoteLevel, keys};
+use weir_metadata::properties::{BrokerConfig, Note, NoteLevel, Property, Scope, keys, lookup};
 
 use super::coordinator_sizes::CoordinatorSizes;
 use super::takeover::StoredState;
 use super::{children, plan_of};
 use crate::plan::{ChildPlan, Layout, Sizes};
-use crate::runtime::machine;
+use crate::runtime::machine::{self, MemoryLimit};
 use crate::telemetry::advice::Deployment;
 use crate::telemetry::progress;
 use crate::telemetry::shortage::{SHORTAGE, Shortage};
@@ -92,16 +92,15 @@ struct Node<'a> {
     children: Vec<ChildPlan>,
 }
 
-/// The budget that a node gets.
-struct Choice {
-    bytes: u64,
-    can_grow: bool,
-    /// The budget that the node should have, whatever its container allows.
-    wanted_bytes: u64,
-    /// Whether the node cannot load its state with `bytes`.
-    is_too_small: bool,
-    /// The end of a sentence that says why the budget is not the preferred one.
-    reason: String,
+/// The memory that a node may use, and the budgets that follow from it.
+struct Bounds {
+    /// What has the limit, such as "the container".
+    owner: &'static str,
+    limit_bytes: u64,
+    /// The budget that suits the limit, if the stored state needs no more.
+    preferred_bytes: u64,
+    /// The largest budget that the stored state may get.
+    available_bytes: u64,
 }
 
 impl<'a> Node<'a> {
@@ -143,32 +142,90 @@ impl<'a> Node<'a> {
         Ok((state, plan.plan.limit))
     }
 
-    fn choose(&self, preferred_bytes: u64, min_bytes: u64, available_bytes: u64) -> Choice {
-        let configured_bytes = self.config.memory_budget_bytes();
+    /// Prefers the largest budget that leaves room for the page cache. Any budget whose plan fits is available.
+    fn filling(&self, limit_bytes: u64) -> Result<Bounds, PlanError> {
+        let largest_beside = |cache_bytes: fn(&Layout) -> u64| {
+            let fits = |it: &Layout| self.container_bytes(it).saturating_add(cache_bytes(it)) <= limit_bytes;
+            largest_plan(self.config, limit_bytes, fits).map(|it| it.plan.limit)
+        };
+        let (preferred_bytes, available_bytes) = (largest_beside(page_cache_bytes)?, largest_beside(|_| 0)?);
+        Ok(Bounds { owner: "the container", limit_bytes, preferred_bytes, available_bytes })
+    }
+
+    /// Prefers the largest budget up to the default whose plan fits. Any budget up to the default is available.
+    fn lowering(&self, limit: &MemoryLimit) -> Result<Bounds, PlanError> {
+        let (config, available_bytes) = (self.config, self.config.memory_budget_bytes());
+        let fits = |layout: &Layout| self.container_bytes(layout) <= limit.bytes;
+        let fitting = plan_of(config)
+            .ok()
+            .filter(fits)
+            .or_else(|| largest_plan(config, available_bytes, fits).ok().filter(fits));
+        let preferred = fitting.map_or_else(|| first_plan_from(config, FALLBACK_BYTES), Ok)?;
+        let preferred_bytes = preferred.plan.limit.min(available_bytes);
+        Ok(Bounds { owner: limit.of, limit_bytes: limit.bytes, preferred_bytes, available_bytes })
+    }
+
+    fn choose(&self, bounds: &Bounds, min_bytes: u64) -> Result<Choice, PlanError> {
+        let (config, &Bounds { preferred_bytes, available_bytes, .. }) = (self.config, bounds);
+        let configured_bytes = config.memory_budget_bytes();
         let mut sizes =
             Sizes { configured_bytes, preferred_bytes, min_bytes, needed_bytes: None, available_bytes };
         let measured = self.measure(sizes.least_bytes());
         sizes.needed_bytes = measured.as_ref().ok().map(|(_, bytes)| *bytes);
-        let (bytes, wanted_bytes) = (sizes.choose(), sizes.wanted_bytes());
         // Not every size has a plan, but the available one has.
-        let bytes =
-            first_plan_from(self.config, bytes).map_or(bytes, |it| it.plan.limit.min(available_bytes));
-        let reason = match &measured {
-            Ok(_) if wanted_bytes == preferred_bytes => String::new(),
-            Ok(_) => "; the stored state needs that much".to_owned(),
-            Err(reason) => format!("; the stored state cannot be measured: {reason}"),
+        let bytes = first_plan_from(config, sizes.choose())?.plan.limit.min(available_bytes);
+        let (plan, wanted) =
+            (first_plan_from(config, bytes)?, first_plan_from(config, sizes.wanted_bytes())?);
+        let (budget_mib, limit_mib) = (bytes / MIB, bounds.limit_bytes / MIB);
+        let chosen = format!("{} has {limit_mib} MiB, so the budget is {budget_mib} MiB", bounds.owner);
+        let (level, text) = match measured {
+            Ok((state, _)) if !state.fits_barely(&plan) => {
+                let remedy = self.remedy(&wanted);
+                (
+                    NoteLevel::Warning,
+                    format!("a budget of {budget_mib} MiB is too small for the stored state: {remedy}"),
+                )
+            }
+            Ok(_) if sizes.wanted_bytes() == preferred_bytes => (NoteLevel::Info, chosen),
+            Ok(_) => (NoteLevel::Info, format!("{chosen}; the stored state needs that much")),
+            Err(reason) => {
+                (NoteLevel::Info, format!("{chosen}; the stored state cannot be measured: {reason}"))
+            }
         };
-        let is_too_small = measured.is_ok_and(|(state, _)| {
-            first_plan_from(self.config, bytes).is_ok_and(|it| !state.fits_barely(&it))
+        Ok(Choice { plan, wanted, level, text })
+    }
+
+    fn remedy(&self, wanted: &Layout) -> String {
+        let [budget_mib, limit_mib] =
+            [wanted.plan.limit, self.container_bytes(wanted)].map(|it| it.div_ceil(MIB));
+        Deployment::current().raise_memory(budget_mib, limit_mib)
+    }
+
+    /// Why not even the smallest plan fits in `limit_bytes`.
+    fn too_small_container(&self, limit_bytes: u64, wanted: &Layout) -> String {
+        let children = self.children.iter().map(|it| {
+            format!(", and {} MiB for {} [{}]", it.bytes.div_ceil(MIB), it.description, it.property)
         });
-        Choice { bytes, can_grow: bytes < available_bytes, wanted_bytes, is_too_small, reason }
+        format!(
+            "a container limit of {} MiB is too small: {}, which covers the budget and its socket buffers{}",
+            limit_bytes / MIB,
+            self.remedy(wanted),
+            children.collect::<String>()
+        )
     }
 }
 
+/// The budget that a node gets, and the note that explains it.
+struct Choice {
+    plan: Layout,
+    /// The plan that the node should have, whatever its bounds allow.
+    wanted: Layout,
+    level: NoteLevel,
+    text: String,
+}
+
 /// The result of [`fit_budget`].
-#[doc(hidden)]
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct BudgetFit {
     /// The configuration with the chosen budget.
     pub config: BrokerConfig,
@@ -178,127 +235,62 @@ pub struct BudgetFit {
     pub note: Option<Note>,
 }
 
-impl BudgetFit {
-    fn unchanged(config: &BrokerConfig) -> Self {
-        Self { config: config.clone(), can_grow: false, note: None }
-    }
-
-    /// A warning also fails the readiness probe.
-    fn new(config: &BrokerConfig, choice: &Choice, level: NoteLevel, text: String) -> Self {
-        let shortage = Shortage { budget_bytes: choice.bytes, text: text.clone() };
-        *SHORTAGE.lock() = (level == NoteLevel::Warning).then_some(shortage);
-        let note = Note { level, property: keys::MEMORY_BUDGET_BYTES.name.to_owned(), text };
-        Self { config: with_budget(config, choice.bytes), can_grow: choice.can_grow, note: Some(note) }
-    }
-}
-
-/// Chooses a budget of at least `min_bytes`, if that is available: for `container_limit`, or else as [`fit_default_budget`]
-/// does. This blocks.
+/// Chooses a budget of at least `min_bytes`, if that is available. With `container_limit`, the budget fills that container.
+/// Otherwise it is the default, which is lowered to fit in the memory of this process's cgroup and machine, but not below what the
+/// stored state needs. To measure that state, this reads the metadata log and perhaps the coordinators' logs, which blocks.
 ///
 /// # Errors
-/// There is a `container_limit`, but `config` sets a budget, or no plan fits.
-#[doc(hidden)]
+/// No budget has a plan. Or there is a `container_limit`, but `config` sets a budget or no plan fits.
 pub fn fit_budget(
     config: &BrokerConfig,
     container_limit: Option<u64>,
     min_bytes: u64,
 ) -> Result<BudgetFit, String> {
-    match container_limit {
-        Some(limit_bytes) => fill_container(config, limit_bytes, min_bytes),
-        None => Ok(lower_default(config, min_bytes)),
-    }
-}
-
-/// Returns `config` with a default for `memory.budget.bytes` whose whole plan fits in the memory of this process's cgroup and
-/// machine, and a note that explains it. The default is never raised, and never lowered below `min_bytes` or below what the
-/// state in the log directories needs. To measure that state, this reads the metadata log and perhaps the coordinators' logs,
-/// which blocks.
-pub fn fit_default_budget(config: &BrokerConfig, min_bytes: u64) -> (BrokerConfig, Option<Note>) {
-    let fit = lower_default(config, min_bytes);
-    (fit.config, fit.note)
-}
-
-/// Prefers the largest budget that leaves room for the page cache. Any budget whose plan fits is available.
-fn fill_container(config: &BrokerConfig, limit_bytes: u64, min_bytes: u64) -> Result<BudgetFit, String> {
     let property = keys::MEMORY_BUDGET_BYTES.name;
-    if config.is_set(property) {
+    if container_limit.is_some() && config.is_set(property) {
         return Err(format!(
             "--container-limit chooses {property}, but that property is set; remove one of them"
         ));
     }
-    let node = Node::read(config);
-    let largest_beside = |cache_bytes: fn(&Layout) -> u64| {
-        let fits = |it: &Layout| node.container_bytes(it).saturating_add(cache_bytes(it)) <= limit_bytes;
-        largest_plan(config, limit_bytes, fits).map_err(|error| error.to_string())
-    };
-    let (preferred, largest) = (largest_beside(page_cache_bytes)?, largest_beside(|_| 0)?);
-    let choice = node.choose(preferred.plan.limit, min_bytes, largest.plan.limit);
-
-    let wanted = first_plan_from(config, choice.wanted_bytes).map_err(|error| error.to_string())?;
-    let limit_mib = limit_bytes / MIB;
-    let remedy = Deployment::current().raise_memory(node.container_bytes(&wanted).div_ceil(MIB));
-    if node.container_bytes(&largest) > limit_bytes {
-        let children = node.children.iter().map(|it| {
-            format!(", and {} MiB for {} [{}]", it.bytes.div_ceil(MIB), it.description, it.property)
-        });
-        return Err(format!(
-            "a container limit of {limit_mib} MiB is too small: {remedy}, which covers a budget of {} MiB, its socket buffers{}",
-            wanted.plan.limit / MIB,
-            children.collect::<String>()
-        ));
-    }
-    Ok(if choice.is_too_small {
-        let text =
-            format!("a container limit of {limit_mib} MiB is too small for the stored state: {remedy}");
-        BudgetFit::new(config, &choice, NoteLevel::Warning, text)
+    let (node, bounds) = if let Some(limit_bytes) = container_limit {
+        let node = Node::read(config);
+        let bounds = node.filling(limit_bytes);
+        (node, bounds)
+    } else if let Some(limit) = machine::memory_limit()
+        && let Some(node) = node_with_doubtful_default(config, &limit)
+    {
+        let bounds = node.lowering(&limit);
+        (node, bounds)
     } else {
-        let (budget_mib, reason) = (choice.bytes / MIB, &choice.reason);
-        let text = format!("the container has {limit_mib} MiB, so the budget is {budget_mib} MiB{reason}");
-        BudgetFit::new(config, &choice, NoteLevel::Info, text)
+        return Ok(BudgetFit { config: config.clone(), can_grow: false, note: None });
+    };
+    let bounds = bounds.map_err(|error| error.to_string())?;
+    let Choice { plan, wanted, level, text } =
+        node.choose(&bounds, min_bytes).map_err(|error| error.to_string())?;
+    if let Some(limit_bytes) = container_limit.filter(|it| node.container_bytes(&plan) > *it) {
+        return Err(node.too_small_container(limit_bytes, &wanted));
+    }
+    let budget_bytes = plan.plan.limit;
+    // A warning also fails the readiness probe.
+    *SHORTAGE.lock() = (level == NoteLevel::Warning).then(|| Shortage { budget_bytes, text: text.clone() });
+    let note = Some(Note { level, property: property.to_owned(), text });
+    Ok(BudgetFit {
+        config: with_budget(config, budget_bytes),
+        can_grow: budget_bytes < bounds.available_bytes,
+        note,
     })
 }
 
-/// Prefers the largest budget that fits in the cgroup and the machine. Any budget up to the default is available.
-fn lower_default(config: &BrokerConfig, min_bytes: u64) -> BudgetFit {
-    let (property, default_bytes) = (keys::MEMORY_BUDGET_BYTES.name, config.memory_budget_bytes());
-    let limit = machine::memory_limit().filter(|_| config.written().get(property).is_none());
-    let Some((limit, default_plan)) = limit.zip(plan_of(config).ok()) else {
-        return BudgetFit::unchanged(config);
-    };
-    // Strimzi's default is Kafka's heap, which a roll may lower, so its readiness probe always needs the measurement.
-    let is_probed = Deployment::current() == Deployment::Strimzi;
-    let needs_no_choice =
-        |children: &[_]| !is_probed && container_bytes(&default_plan, children) <= limit.bytes;
+/// The node, if its default budget may not fit in `limit`, or may not hold its state. The latter is possible if the default is not the
+/// built-in one, because it can then have been higher in the last run.
+fn node_with_doubtful_default<'a>(config: &'a BrokerConfig, limit: &MemoryLimit) -> Option<Node<'a>> {
+    let property = keys::MEMORY_BUDGET_BYTES.name;
+    let plan = plan_of(config).ok().filter(|_| config.written().get(property).is_none())?;
+    let built_in = lookup(Scope::Broker, property).and_then(Property::default_value);
+    let is_built_in = built_in.as_ref() == config.value(property);
+    let is_doubtful = |children: &[_]| !is_built_in || container_bytes(&plan, children) > limit.bytes;
     // The metadata is read only if a config provider that it declares could make a difference.
-    let node = (!needs_no_choice(&children::plans_with(config, true))).then(|| Node::read(config));
-    let Some(node) = node.filter(|it| !needs_no_choice(&it.children)) else {
-        return BudgetFit::unchanged(config);
-    };
-    let fits = |layout: &Layout| node.container_bytes(layout) <= limit.bytes;
-    let preferred = Some(default_plan.clone()).filter(fits);
-    let preferred = preferred.or_else(|| largest_plan(config, default_bytes, fits).ok().filter(fits));
-    let preferred = preferred.or_else(|| first_plan_from(config, FALLBACK_BYTES).ok());
-    let preferred_bytes = preferred.map_or(default_bytes, |layout| layout.plan.limit.min(default_bytes));
-    let choice = node.choose(preferred_bytes, min_bytes, default_bytes);
-
-    let budget_mib = choice.bytes / MIB;
-    if is_probed
-        && choice.is_too_small
-        && let Ok(wanted) = first_plan_from(config, choice.wanted_bytes)
-    {
-        let [heap_mib, limit_mib] =
-            [wanted.plan.limit, node.container_bytes(&wanted)].map(|it| it.div_ceil(MIB));
-        let text = format!(
-            "a budget of {budget_mib} MiB is too small for the stored state: give the node pool at least \
-             `-Xmx: {heap_mib}m` in jvmOptions and `memory: {limit_mib}Mi` in resources"
-        );
-        BudgetFit::new(config, &choice, NoteLevel::Warning, text)
-    } else if fits(&default_plan) {
-        BudgetFit::unchanged(config)
-    } else {
-        let (owner, limit_mib, reason) = (limit.of, limit.bytes / MIB, &choice.reason);
-        let text =
-            format!("is not set, and {owner} has {limit_mib} MiB, so the budget is {budget_mib} MiB{reason}");
-        BudgetFit::new(config, &choice, NoteLevel::Info, text)
-    }
+    is_doubtful(&children::plans_with(config, true))
+        .then(|| Node::read(config))
+        .filter(|it| is_doubtful(&it.children))
 }

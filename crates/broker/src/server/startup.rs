@@ -69,7 +69,7 @@ impl Server {
         Self::start_with_fitted_budget(config, false, interrupted).await
     }
 
-    /// As [`Server::start_unless`], for a configuration from [`fit_default_budget`](crate::fit_default_budget). With
+    /// As [`Server::start_unless`], for a configuration from [`fit_budget`](crate::fit_budget). With
     /// `is_lowered`, the caller can start again with a larger budget: a member learns the size of its cluster only now.
     ///
     /// # Errors

@@ -49,11 +49,16 @@ impl Deployment {
         }
     }
 
-    /// How to give the container at least `mib` MiB.
-    pub(crate) fn raise_memory(self, mib: u64) -> String {
+    /// How to get a budget of `budget_mib`, whose plan needs a container of `limit_mib`.
+    pub(crate) fn raise_memory(self, budget_mib: u64, limit_mib: u64) -> String {
         match self {
-            Chart => format!("set the chart's value `memory` to at least {mib}Mi"),
-            _ => format!("raise it to at least {mib} MiB"),
+            Chart => format!("set the chart's value `memory` to at least {limit_mib}Mi"),
+            Strimzi => format!(
+                "give the node pool at least `-Xmx: {budget_mib}m` in jvmOptions and `memory: {limit_mib}Mi` in resources"
+            ),
+            _ => format!(
+                "give the broker a budget of {budget_mib} MiB in a container of at least {limit_mib} MiB"
+            ),
         }
     }
 
