@@ -1,5 +1,7 @@
 //! An async Kafka client with a hard memory bound, for Apache Kafka 2.1 or newer and for weir. It runs on Tokio.
 
+#![warn(missing_docs)]
+
 mod admin;
 mod cluster;
 mod config;

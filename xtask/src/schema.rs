@@ -52,7 +52,6 @@ impl Versions {
 
 /// The type of a field, or of the elements of a list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs, reason = "Kafka's names")]
 pub enum Base {
     Bool,
     Int8,
@@ -111,7 +110,6 @@ pub struct Struct {
 
 /// What a message in the protocol schema is used as, such as a request, a response or a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs, reason = "see the schema's README")]
 pub enum Kind {
     Request,
     Response,

@@ -205,7 +205,6 @@ pub fn index(schemas: &[SchemaFile]) -> String {
         "//! Kafka's messages, one struct each, one file per API; every name is also here.\n//!\n//! {HEAD}
 //! Defaults are Kafka's: a nullable string without an explicit default is `Some(\"\")`, not `None`.
 
-#![allow(missing_docs, reason = \"fields are Kafka's, by their own names\")]
 #![allow(clippy::manual_range_patterns, reason = \"lists of tags\")]
 #![allow(clippy::missing_errors_doc, reason = \"every decode and encode fails with the reasons of its error type\")]
 

@@ -17,7 +17,6 @@ pub type EventId = u64;
 
 /// Something for the application's thread to do. An event with an [`EventId`] needs an [`Answer`], even if its callback fails.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the variants describe their fields")]
 pub enum Event {
     /// A rebalance has added `partitions`, which may be none. None of their records has been delivered yet.
     Assigned { id: EventId, partitions: Vec<TopicPartition> },

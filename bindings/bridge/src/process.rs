@@ -47,7 +47,6 @@ struct Copied {
 
 /// The metrics of a [`Process`] at one instant. If it has no memory limit, only its consumers are counted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ProcessMetrics {
     /// The memory limit that the process's consumers share, in bytes, or 0 if there is none.
     pub limit_bytes: usize,

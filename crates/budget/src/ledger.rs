@@ -25,7 +25,6 @@ const SHORTAGE_LASTS: Duration = Duration::from_secs(1);
 
 /// How long a budget's leases are held. This decides how much the budget may borrow from its memory pool.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Lifetime {
     /// Memory that is released when a request ends. Such a budget may borrow from the pool only while the pool's free memory
     /// stays at least as large as what the budget has already borrowed. Many requests together therefore take half of the

@@ -15,7 +15,6 @@ pub struct Pool(Arc<Mutex<Ledger>>);
 
 /// A snapshot of a memory pool's use, in bytes. It excludes the memory that is reserved for individual budgets.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct PoolReport {
     /// The size of the memory pool in bytes.
     pub bytes: u64,

@@ -19,7 +19,6 @@ thread_local! {
 /// The index of the current thread's shard among `count`. Without shards, it is some index that is out of range.
 ///
 /// The allocator calls this, so it must not allocate.
-#[doc(hidden)]
 #[inline]
 pub fn own_shard(count: usize) -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(1);
@@ -33,7 +32,6 @@ pub fn own_shard(count: usize) -> usize {
 
 /// Counts one acquisition of a lock that all requests share, in builds with debug assertions. The tests of request costs read
 /// the count from outside the process.
-#[doc(hidden)]
 #[inline]
 pub fn count_shared_lock() {
     #[cfg(debug_assertions)]

@@ -95,7 +95,6 @@ pub struct Usage {
 
 /// The reason why group state grows, which decides how much memory it may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Growth {
     /// The coordinator's state grows because a group is created.
     NewGroup,

@@ -21,7 +21,6 @@ pub(crate) const DENIAL_ID: u64 = u64::MAX - 2;
 
 /// The outcome of a call to the child JVM. If the call failed, the response's payload is the error message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Status {
     /// The call to the child JVM succeeded.
     Done,
@@ -37,7 +36,6 @@ pub enum Status {
 
 /// A child JVM's response to a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Response {
     /// The status with which the call to the child JVM ended.
     pub status: Status,
@@ -74,7 +72,6 @@ pub(crate) fn read_response(socket: &mut impl Read) -> io::Result<(u64, Response
 }
 
 /// Fuzzes the parsers of what a child writes to its socket.
-#[doc(hidden)]
 pub fn fuzz_child_response(mut data: &[u8]) {
     crate::providers::fuzz(data);
     while let Ok((_, response)) = read_response(&mut data) {

@@ -98,7 +98,6 @@ fn variable(name: &str) -> Option<OsString> {
 
 /// The program that a child JVM runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Program {
     /// The child JVM runs Kafka's controller.
     Controller,
@@ -135,7 +134,6 @@ impl fmt::Display for Program {
 
 /// Everything that is needed to start a child JVM.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Launch {
     /// The program that the child runs.
     pub program: Program,

@@ -89,7 +89,6 @@ pub(crate) fn format_arguments(options: &[String]) -> String {
 }
 
 /// Fuzzes the parsers of both kinds of option files. Whatever they read must reach a child JVM unchanged.
-#[doc(hidden)]
 pub fn fuzz_option_file(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let arguments = parse_arguments(&text);

@@ -42,7 +42,6 @@ pub fn cancel_provider_queries() {
 
 /// A config provider, and what to ask it for.
 #[derive(Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ProviderQuery {
     /// The name of a class that implements Kafka's `ConfigProvider`.
     pub class: String,

@@ -36,7 +36,6 @@ fn parse_series(line: &str) -> Option<(&str, &str, f64)> {
 
 /// An operation that the controller's authorizer has denied. A client chose the principal and the resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Denial<'a> {
     /// The client's principal, such as `User:bob`.
     pub principal: &'a str,

@@ -36,7 +36,6 @@ pub struct Supervisor {
 
 /// The health of a child JVM, as reported to monitoring.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Health {
     /// The reason why the child JVM is down, or was restarted recently.
     pub problem: Option<String>,

@@ -15,7 +15,6 @@ const _: () = assert!(MAX_STRING_BYTES + 5 <= SMALL_BYTES);
 
 /// Why reading a streamed request failed. The connection must be closed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum FrameError {
     /// The connection was closed or failed while the request was being read.
     #[error(transparent)]

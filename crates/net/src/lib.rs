@@ -27,7 +27,6 @@ pub use java::jvm_property;
 pub use principal::Principal;
 pub use progress::{ConnectionState, HoldGuard, MemoryWait};
 pub use receive::{ReceiveError, Receiver, SMALL_BYTES, WINDOW_BYTES};
-#[doc(hidden)]
 pub use review::{SocketReview, review_sockets};
 pub use sniff::foreign_protocol;
 pub use transport::Transport;

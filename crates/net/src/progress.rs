@@ -176,7 +176,6 @@ impl ConnectionState {
     }
 
     /// Whether bytes have arrived that wait for this process, and not for the peer. Closing would discard them.
-    #[doc(hidden)]
     pub fn has_unread_requests(&self) -> bool {
         self.transport().is_some_and(|transport| transport.has_arrived(1)) && !self.waits_for_peer()
     }

@@ -41,7 +41,6 @@ thread_local! {
 
 /// Why a connection cannot receive any more bytes.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ReceiveError {
     /// The peer closed the connection.
     #[error("the peer closed the connection")]
@@ -237,7 +236,6 @@ impl Receiver {
     }
 
     /// Has no effect. It remains because 0.4.0 exported it.
-    #[doc(hidden)]
     pub fn expect_small_frame(&mut self) {}
 
     /// Records the size of a batch, as a prediction of the next one's size.

@@ -12,7 +12,6 @@ macro_rules! waits {
         /// A task that holds a permit waits only for the names that follow it here. Memory for batches comes after
         /// [`Wait::Followers`]: a task that holds a permit for a disk call waits for memory only with a timeout.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[non_exhaustive]
         pub enum Wait {
             $(#[doc = $description] $variant,)*
         }
@@ -65,7 +64,6 @@ waits! {
 
 /// The counters of one [`Wait`], for the whole process.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct WaitReport {
     /// The tasks that wait now.
     pub waiters: u64,

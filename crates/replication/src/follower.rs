@@ -59,7 +59,6 @@ pub fn log_start_offset(current: i64, leader_log_start: i64, high_watermark: i64
 
 /// Whether a follower must make its new log start offset durable before it fetches again. `high_watermark` is its own from
 /// before the response. The records between the two may diverge without the leader's knowledge, so a crash must not restore them.
-#[doc(hidden)]
 pub fn must_persist_log_start(log_start: i64, high_watermark: i64) -> bool {
     log_start > high_watermark
 }

@@ -4,7 +4,6 @@
 //! Together they keep one invariant: every replica that the controller may elect has every record below the high
 //! watermark.
 
-#[doc(hidden)]
 pub mod fetch_offset;
 pub mod follower;
 pub mod leader;

@@ -24,7 +24,6 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 ///
 /// No method is cancel-safe or has a timeout. After a cancelled or failed call, drop the connection.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Connection {
     /// The half of the connection that sends requests.
     pub writer: RequestWriter,

@@ -11,8 +11,6 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Why a step on a connection failed. After any of these errors, drop the connection.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-#[expect(missing_docs, reason = "each message names its fields")]
 pub enum Error {
     #[error("connection to {address} failed: {cause}")]
     Connection { address: Address, cause: io::Error },

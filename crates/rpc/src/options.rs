@@ -14,7 +14,6 @@ const WINDOWS: usize = 8;
 /// The settings of a connection. Connections that are opened with the same options share their read buffers and other
 /// memory.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Options {
     /// The TLS configuration; `None` for plaintext.
     pub tls: Option<ClientTls>,

@@ -8,7 +8,6 @@ use crate::topic_partition::TopicPartition;
 
 /// Every error of this crate.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum StorageError {
     /// The operating system refused `action` on `path`.
     #[error("cannot {action} {}: {source}", path.display())]
@@ -164,7 +163,6 @@ pub enum StorageError {
     #[error(
         "{topic_partition} has a full segment and no memory for another: raise memory.budget.bytes or delete segments"
     )]
-    #[non_exhaustive]
     SegmentMemoryExhausted {
         /// The partition whose log has no memory for a new segment.
         topic_partition: TopicPartition,
@@ -173,7 +171,6 @@ pub enum StorageError {
     #[error(
         "the log directories hold {segments} segments, which need {needed_bytes} bytes of memory; segments may use at most {limit_bytes} bytes: raise memory.budget.bytes"
     )]
-    #[non_exhaustive]
     SegmentsExceedBudget {
         /// The number of segments found on disk.
         segments: usize,
@@ -186,7 +183,6 @@ pub enum StorageError {
     #[error(
         "the log directories hold {segments} segments besides the active ones, but max.segments is {limit}: raise or unset it"
     )]
-    #[non_exhaustive]
     SegmentsExceedCap {
         /// The number of sealed segments found on disk.
         segments: usize,

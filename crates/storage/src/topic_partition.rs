@@ -58,7 +58,6 @@ impl TopicPartition {
     }
 
     /// Whether the topic's name is short enough for the directory that records a move.
-    #[doc(hidden)]
     pub fn fits_future_dir_name(&self) -> bool {
         self.topic.len() + Self::new("", self.partition).suffixed(&[0; 16], FUTURE_SUFFIX).len()
             <= MAX_FILE_NAME_BYTES

@@ -78,7 +78,6 @@ macro_rules! count_own_allocations {
 }
 
 /// Returns false if a child process has run the calling test.
-#[doc(hidden)]
 pub fn begin_counting() -> bool {
     assert!(HAS_ALLOCATED.load(SeqCst), "the global allocator is not WithoutHarness");
     let thread = std::thread::current();

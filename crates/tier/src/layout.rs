@@ -10,7 +10,6 @@ const ID_LENGTH: usize = 22;
 
 /// One of the objects of a remote segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Part {
     /// The object that holds the remote segment's record batches.
     Log,
@@ -66,7 +65,6 @@ pub fn key(partition: &PartitionId, segment: &RemoteSegment, part: Part) -> Stri
 
 /// The parts of a remote object's key: the partition, the segment, and which of the segment's objects it names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Named {
     /// The topic id and index of the partition that the segment belongs to.
     pub partition: (Uuid, i32),

@@ -3,7 +3,6 @@
 use super::Consumer;
 use crate::{Record, Result};
 
-#[doc(hidden)]
 impl Consumer {
     /// Makes each poll stop after `bytes`, and continue with [`next_round`](Self::next_round).
     pub fn poll_in_rounds(&self, bytes: usize) {

@@ -99,7 +99,6 @@ impl Work {
 
 /// One row of the plan's table of concurrency.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ConcurrencyLimit {
     /// The row's name in `weir plan`.
     pub name: &'static str,

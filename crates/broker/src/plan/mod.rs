@@ -151,7 +151,6 @@ pub struct Layout {
 
 /// The memory of a child JVM.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ChildPlan {
     /// The name of the child process in metrics and in `/health`.
     pub name: &'static str,
@@ -167,7 +166,6 @@ pub struct ChildPlan {
 
 /// The part of the memory plan that describes one memory budget.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct UsePlan {
     /// The name of this memory budget, which is also the name of its line in the memory plan.
     pub name: &'static str,
@@ -448,14 +446,12 @@ impl Layout {
     }
 
     /// The most that one connection queues while the broker is stopped or gets no CPU time.
-    #[doc(hidden)]
     pub fn pause_connection_bytes(&self) -> u64 {
         self.receive_buffer_bytes
     }
 
     /// The most that such a pause adds to [`Layout::socket_buffer_bytes`], unless more arrives meanwhile than the page cache is
     /// planned for. The kernel takes that memory from the page cache, so one allowance covers both.
-    #[doc(hidden)]
     pub fn pause_bytes(&self) -> u64 {
         self.counts.connections.saturating_mul(self.receive_buffer_bytes).min(self.page_cache_bytes())
     }

@@ -13,7 +13,6 @@ fn storage_advice(error: &StorageError) -> &dyn std::fmt::Display {
 
 /// Why a server does not start or stop as it should.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ServerError {
     /// The memory plan does not fit in the memory budget.
     #[error("{0}{SET_BUDGET}")]
@@ -64,7 +63,6 @@ pub enum ServerError {
     #[error(
         "{partitions} partitions and {bytes} bytes of metadata do not fit in memory.budget.bytes = {budget_bytes}: raise it{SET_BUDGET}"
     )]
-    #[non_exhaustive]
     MetadataExceedsBudget {
         /// The number of partitions in the metadata log.
         partitions: u64,

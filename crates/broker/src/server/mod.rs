@@ -127,7 +127,6 @@ impl Server {
     }
 
     /// The memory for batches, which tests exhaust because no client can hold all of it.
-    #[doc(hidden)]
     pub fn receive_budget_for_tests(&self) -> &weir_budget::Budget {
         &self.broker.memory.budgets.receive
     }

@@ -12,7 +12,6 @@ use super::config::directories;
 const ROOT: u32 = 0;
 
 /// A warning for each log directory of `config` that belongs to another user, if this process can write to it.
-#[doc(hidden)]
 pub fn ownership_warnings(config: &BrokerConfig) -> Vec<String> {
     let (paths, _) = directories(config);
     paths.iter().filter_map(|path| warning(path)).collect()

@@ -68,7 +68,6 @@ impl ServerError {
     }
 
     /// If startup failed because this process may not write to a log directory: why not, and how to allow it.
-    #[doc(hidden)]
     pub fn denied_access(&self, config: &BrokerConfig) -> Option<String> {
         let text = self.to_string();
         let is_denied = [Errno::ACCESS, Errno::ROFS].iter().any(|it| text.contains(&it.to_string()));

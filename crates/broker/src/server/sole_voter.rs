@@ -19,7 +19,6 @@ const CLIENT_ID_AT: usize = 14;
 const BROKER_CLIENT_IDS: [&[u8; 7]; 2] = [b"broker-", b"raft-cl"];
 
 /// A standalone server that has the properties of a combined node, apart from `kafka.controller.enable`.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct SoleVoter<'a> {
     config: &'a BrokerConfig,

@@ -41,7 +41,6 @@ pub trait TopicCatalog {
 
 /// The `group.consumer.*` properties. The default is Kafka's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ConsumerSettings<'a> {
     /// `group.consumer.session.timeout.ms`.
     pub session_timeout_ms: i32,

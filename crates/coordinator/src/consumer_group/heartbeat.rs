@@ -19,7 +19,6 @@ const CLIENT_GENERATED_ID_VERSION: i16 = 1;
 
 /// A ConsumerGroupHeartbeat request and what the broker knows about it. Input is untrusted.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct ConsumerHeartbeat {
     /// The decoded ConsumerGroupHeartbeat request.
     pub request: ConsumerGroupHeartbeatRequest,
@@ -38,7 +37,6 @@ pub struct ConsumerHeartbeat {
 
 /// The response to a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ConsumerHeartbeatReply {
     /// The member's id.
     pub member_id: String,
@@ -52,7 +50,6 @@ pub struct ConsumerHeartbeatReply {
 
 /// Why a request to a consumer group was refused.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[non_exhaustive]
 pub enum ConsumerError {
     /// An error that consumer groups have in common with classic groups.
     #[error(transparent)]

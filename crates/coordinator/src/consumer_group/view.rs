@@ -8,7 +8,6 @@ use crate::error::GroupError;
 
 /// State of a consumer group, with Kafka's names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum ConsumerGroupState {
     /// The group has no members, but may have committed offsets.
     Empty,
@@ -156,7 +155,6 @@ impl<'a> ConsumerGroupView<'a> {
 
 /// A member of a [`ConsumerGroupView`].
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct ConsumerMemberView<'a> {
     /// The id of the consumer group member.
     pub member_id: &'a str,

@@ -33,7 +33,6 @@ fn refused(request: OffsetCommit, error: &GroupError) -> Reply {
 
 impl Shard {
     /// Whether the group has this member, and the member commits with an epoch instead of a classic generation.
-    #[doc(hidden)]
     pub fn commits_with_epoch(&self, group_id: &str, member_id: &str) -> bool {
         let Some(group) = self.groups.get(group_id).filter(|_| self.is_active()) else { return false };
         match (&group.consumer, group.typed.as_deref()) {

@@ -74,7 +74,6 @@ pub struct GroupView<'a> {
 
 /// A member of a [`GroupView`]; the fields are those of [`DescribedMember`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs, reason = "said of the fields of the other")]
 pub struct MemberView<'a> {
     pub member_id: &'a Arc<str>,
     pub group_instance_id: Option<&'a Arc<str>>,
@@ -166,7 +165,6 @@ impl<'a> OffsetsView<'a> {
     }
 
     /// Like [`OffsetsView::get`], without an offset that was committed for another topic of that name than `id`.
-    #[doc(hidden)]
     pub fn get_current(&self, topic: &str, id: Uuid, partition: i32) -> Option<&'a CommittedOffset> {
         let (offset, stored) = self.group?.offsets.get_with_tag(topic, partition)?;
         (!stored.is_other_than(id)).then_some(offset)

@@ -33,7 +33,6 @@ pub type Acknowledgement<'a> = (i64, i64, &'a [i8]);
 
 /// A record batch that a fetch has read from the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FetchedBatch {
     /// The batch's first offset.
     pub first_offset: i64,
@@ -52,7 +51,6 @@ impl FetchedBatch {
 
 /// The share group configs that a partition's leader applies when it delivers records. The default values are Kafka's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DeliverySettings {
     /// `share.record.lock.duration.ms`.
     pub lock_duration_ms: i32,
@@ -83,7 +81,6 @@ impl Default for DeliverySettings {
 
 /// The member and the remaining limits with which a share fetch acquires records.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct Acquisition {
     /// Identifies the member that acquires the records.
     pub owner: u64,
@@ -95,7 +92,6 @@ pub struct Acquisition {
     pub max_ranges: usize,
     /// ShareFetch's `BatchSize`: a range of new records ends with the batch in which it reaches this many offsets, while
     /// `max_ranges` allows another range. It has no effect if it is not positive, or if `is_strict` is set.
-    #[doc(hidden)]
     pub batch_size: i32,
 }
 

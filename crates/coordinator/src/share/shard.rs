@@ -26,7 +26,6 @@ const PASS_STEP_MS: i64 = 50;
 
 /// A request to the share coordinator, for one share partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum StateCommand {
     /// Creates or resets the share partition's state, with a state epoch and a start offset.
     Initialize(i32, i64),
@@ -43,7 +42,6 @@ pub enum StateCommand {
 /// The results of one call to a [`ShareShard`].
 #[derive(Debug, Default)]
 #[must_use = "replies must be sent and appends written"]
-#[non_exhaustive]
 pub struct ShareEffects {
     /// Responses to send now. Only `Read` and `Summarize` return a state other than the default.
     pub replies: Vec<(Token, Result<ShareState, ErrorCode>)>,

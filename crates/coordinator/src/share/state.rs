@@ -8,7 +8,6 @@ use weir_protocol::wire::Uuid;
 
 /// A share partition: one group's view of one partition.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub struct ShareKey {
     /// The share group.
     pub group_id: Arc<str>,
@@ -53,7 +52,6 @@ impl DeliveryState {
 
 /// Consecutive offsets with one delivery state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StateBatch {
     /// The first offset of the state batch.
     pub first_offset: i64,
@@ -88,7 +86,6 @@ convert_batches!(SnapshotStateBatch, UpdateStateBatch, ReadStateBatch, WriteStat
 
 /// The stored state of a share partition, or an update of it. The default is that of an unknown partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ShareState {
     /// The share group's epoch at the time when this share partition's state was last initialized.
     pub state_epoch: i32,

@@ -9,7 +9,6 @@ use crate::command::{Append, Token};
 
 /// Kafka's properties of the transaction coordinator, in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TransactionConfig {
     /// `transaction.max.timeout.ms`.
     pub max_timeout_ms: i32,
@@ -43,7 +42,6 @@ pub struct Producer {
 
 /// A request that can change a transactional id. Input is untrusted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TransactionCommand {
     /// An InitProducerId request.
     Init {
@@ -86,7 +84,6 @@ pub enum TransactionReply {
 /// The results of one call to a transaction shard.
 #[derive(Debug, Default)]
 #[must_use = "replies must be sent and appends written"]
-#[non_exhaustive]
 pub struct TransactionEffects {
     /// The responses that the broker must send now, each with the token of its request.
     pub replies: Vec<(Token, TransactionReply)>,
@@ -100,7 +97,6 @@ pub struct TransactionEffects {
 
 /// An event in the transaction coordinator that the broker should write to its server log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TransactionNotice {
     /// A transaction is aborted because it exceeded its timeout.
     TimedOut {

@@ -27,7 +27,6 @@ const TOMBSTONE_BATCH_BYTES: usize = 8 << 10;
 
 /// The transaction coordinator's counters since the shard was loaded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TransactionCounters {
     /// Transactions committed.
     pub committed: u64,

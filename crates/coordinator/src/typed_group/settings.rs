@@ -2,7 +2,6 @@
 
 /// The properties that `group.share.*` and `group.streams.*` have in common.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MembershipSettings {
     /// The session timeout of the group's members (`session.timeout.ms`).
     pub session_timeout_ms: i32,
@@ -27,7 +26,6 @@ impl Default for MembershipSettings {
 
 /// The `group.share.*` properties that the group coordinator applies.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ShareSettings {
     /// A share group's settings for member sessions, heartbeats, assignment and group size.
     pub membership: MembershipSettings,
@@ -46,7 +44,6 @@ impl Default for ShareSettings {
 
 /// The `group.streams.*` properties.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StreamsSettings {
     /// A streams group's settings for member sessions, heartbeats, assignment and group size.
     pub membership: MembershipSettings,

@@ -23,7 +23,6 @@ impl<'a> Requester<'a> {
 
 /// The ACLs' decision on one operation on one resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Verdict {
     /// An ACL allows the operation and none denies it.
     Allowed,

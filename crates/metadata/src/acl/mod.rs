@@ -39,8 +39,6 @@ pub(crate) mod code {
 
 /// What a request does to a resource. The discriminants are Kafka's `AclOperation` codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-#[expect(missing_docs, reason = "Kafka's names")]
 pub enum Operation {
     Read = 3,
     Write = 4,
@@ -72,7 +70,6 @@ impl Operation {
 
 /// The resource on which a request's operation is authorized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Resource<'a> {
     /// The cluster as the resource of an ACL check.
     Cluster,

@@ -27,7 +27,6 @@ struct Operation<'a> {
 type ChangedResource = IncrementalAlterConfigsRequestAlterConfigsResource;
 
 /// What happens to the configs of a resource that a request does not name.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConfigMode {
     /// They stay, as in IncrementalAlterConfigs.
@@ -37,7 +36,6 @@ pub enum ConfigMode {
 }
 
 /// Expresses an AlterConfigs request as SET operations, for [`ConfigMode::Replace`].
-#[doc(hidden)]
 pub fn to_incremental(request: AlterConfigsRequest) -> IncrementalAlterConfigsRequest {
     let set = |config: AlterConfigsRequestAlterableConfig| IncrementalAlterConfigsRequestAlterableConfig {
         name: config.name,
@@ -58,7 +56,6 @@ pub fn to_incremental(request: AlterConfigsRequest) -> IncrementalAlterConfigsRe
 }
 
 /// Checks the form of each resource of a request, which needs no metadata. Kafka's controller leaves this to the broker.
-#[doc(hidden)]
 pub fn check_config_resources(
     request: &IncrementalAlterConfigsRequest,
     mode: ConfigMode,
@@ -90,7 +87,6 @@ pub fn check_config_resources(
 ///
 /// # Errors
 /// INVALID_REQUEST.
-#[doc(hidden)]
 pub fn check_config_entries<'a>(
     entries: impl Iterator<Item = (&'a str, Option<ConfigOp>, Option<&'a str>)>,
 ) -> Result<(), ApiError> {
@@ -148,7 +144,6 @@ impl Controller<'_> {
     }
 
     /// Handles either API. The results are in the order of the request.
-    #[doc(hidden)]
     pub fn change_configs(
         &self,
         request: &IncrementalAlterConfigsRequest,

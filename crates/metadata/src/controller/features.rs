@@ -54,7 +54,6 @@ pub const SUPPORTED_FEATURES: &[SupportedFeature] = &[
 
 /// The feature whose level 1 is a dynamic quorum (KIP-853). Its level is a control record of the quorum, so the metadata image
 /// does not have it.
-#[doc(hidden)]
 pub const KRAFT_VERSION: SupportedFeature =
     SupportedFeature { name: "kraft.version", min_level: 0, max_level: 1 };
 

@@ -27,9 +27,7 @@ pub use api_error::ApiError;
 pub use batch::MAX_RECORDS_PER_USER_OP;
 pub use bootstrap::{activation_records, bootstrap_records, new_cluster_records};
 pub use brokers::{BrokerRegistration, PRODUCER_ID_BLOCK_SIZE, ProducerIdBlock};
-#[doc(hidden)]
 pub use configs::{ConfigMode, check_config_entries, check_config_resources, to_incremental};
-#[doc(hidden)]
 pub use features::KRAFT_VERSION;
 pub use features::{
     GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, SUPPORTED_FEATURES, SupportedFeature, TRANSACTION_VERSION,
@@ -136,7 +134,6 @@ impl<'a> Controller<'a> {
     }
 
     /// Tells the controller the quorum's level of `kraft.version`.
-    #[doc(hidden)]
     pub fn with_kraft_version(self, kraft_version: i16) -> Self {
         Self { kraft_version, ..self }
     }

@@ -208,7 +208,6 @@ impl BrokerConfig {
     }
 
     /// The bytes per second of the replication throttle `name`, if a dynamic config sets it.
-    #[doc(hidden)]
     pub fn throttle_rate(&self, name: &str) -> Option<i64> {
         self.dynamic_value(name).and_then(|_| i64::from_value(self.value(name)))
     }

@@ -9,7 +9,6 @@ const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareRepl
 
 /// The address of a controller, as given in the broker's properties.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ControllerAddress {
     /// The controller's node id. It is known for `controller.quorum.voters`, not for
     /// `controller.quorum.bootstrap.servers`.

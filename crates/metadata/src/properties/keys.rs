@@ -156,7 +156,6 @@ keys! {
     NUM_REPLICA_FETCHERS: i32 = "num.replica.fetchers";
     OFFSETS_RETENTION_CHECK_INTERVAL_MS: i64 = "offsets.retention.check.interval.ms";
     OFFSETS_RETENTION_MINUTES: i32 = "offsets.retention.minutes";
-    #[doc(hidden)]
     OFFSETS_TOPIC_COMPRESSION_CODEC: i32 = "offsets.topic.compression.codec";
     OFFSETS_TOPIC_NUM_PARTITIONS: i32 = "offsets.topic.num.partitions";
     OFFSETS_TOPIC_REPLICATION_FACTOR: i16 = "offsets.topic.replication.factor";
@@ -208,7 +207,6 @@ keys! {
     LOG_DIR_HANG_TIMEOUT_MS: i64 = "log.dir.hang.timeout.ms";
     SCRUB_BYTES_PER_SECOND: i64 = "scrub.bytes.per.second";
     SHARE_SNAPSHOT_INTERVAL_MS: i32 = "share.coordinator.cold.partition.snapshot.interval.ms";
-    #[doc(hidden)]
     SHARE_STATE_COMPRESSION_CODEC: i32 = "share.coordinator.state.topic.compression.codec";
     SHARE_STATE_MIN_ISR: i16 = "share.coordinator.state.topic.min.isr";
     SHARE_STATE_NUM_PARTITIONS: i32 = "share.coordinator.state.topic.num.partitions";

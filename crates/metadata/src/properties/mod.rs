@@ -34,7 +34,6 @@ mod load;
 mod markdown;
 mod note;
 mod offset_reset;
-#[doc(hidden)]
 pub mod older_reading;
 mod per_listener;
 mod providers;

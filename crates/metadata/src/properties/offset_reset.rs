@@ -2,7 +2,6 @@
 
 /// The offset at which a share group starts consuming a partition for which it has no state yet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum OffsetReset {
     /// Start at the high watermark.
     #[default]

@@ -8,7 +8,6 @@ use super::table::{Handling, Property, Scope, lookup};
 
 /// The value of a property on one listener.
 #[derive(Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ListenerSetting {
     /// The full name under which the property is set, including its prefix. Errors should use this name.
     pub name: String,

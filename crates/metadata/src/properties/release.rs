@@ -8,7 +8,6 @@ use crate::MetadataError;
 
 /// The Kafka release whose property table applies. [`crate::origin`] decides it for a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Release {
     /// Kafka 4, which the property table describes.
     #[default]
@@ -19,7 +18,6 @@ pub enum Release {
 
 /// A way in which a property can differ between releases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Aspect {
     /// The property's default value differs in Kafka 3.9.
     Default,
@@ -33,7 +31,6 @@ pub enum Aspect {
 
 /// A difference between Kafka 3.9 and the property table.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Difference {
     /// The broker or topic property that Kafka 3.9 treats differently from later releases.
     pub property: &'static Property,

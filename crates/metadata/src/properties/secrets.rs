@@ -11,7 +11,6 @@ const MIN_HIDDEN_BYTES: usize = 3;
 
 /// A config provider reference, such as `${file:path:key}`, in a property's value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Reference<'a> {
     /// The byte range of the reference within the value.
     pub range: Range<usize>,

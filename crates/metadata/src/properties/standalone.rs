@@ -19,7 +19,6 @@ pub(super) const JOIN_AS_BROKER: &str =
 
 /// An entry of `controller.quorum.bootstrap.servers` that cannot be identified as this node from the properties alone.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct UnidentifiedServer {
     /// The bootstrap server's host name or address.
     pub host: String,

@@ -33,7 +33,6 @@ pub enum Change {
 
 /// Kafka's importance of a property.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the names say it")]
 pub enum Importance {
     High,
     Medium,

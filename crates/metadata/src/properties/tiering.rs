@@ -22,7 +22,6 @@ const AS_RETENTION: i64 = -2;
 
 /// How a topic with `remote.storage.enable=true` is tiered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TopicTiering {
     /// Whether segments are copied to the remote store. False with `remote.log.copy.disable=true`, and for a
     /// compacted topic.
@@ -61,7 +60,6 @@ impl TopicTiering {
 
 /// The location of the remote store for tiered storage.
 #[derive(Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum StoreLocation {
     /// The remote store is at the URL in `remote.log.storage.url`.
     Url(String),

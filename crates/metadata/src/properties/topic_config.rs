@@ -37,10 +37,6 @@ pub enum TimestampType {
 
 /// Topic configs in effect. Names, units and meanings are Kafka's.
 #[derive(Debug, Clone, PartialEq)]
-#[allow(
-    missing_docs,
-    reason = "each field is the config of the same name, in the unit that the name ends with"
-)]
 pub struct TopicConfig {
     /// `cleanup.policy` has `delete`.
     pub delete: bool,

@@ -80,7 +80,6 @@ impl SocketBuffers {
     }
 
     /// The number of sockets that share the limit.
-    #[doc(hidden)]
     pub fn sockets(&self) -> usize {
         self.usage().all.queues as usize / 2
     }
@@ -96,19 +95,16 @@ impl SocketBuffers {
     }
 
     /// The queued bytes at which a shortage begins.
-    #[doc(hidden)]
     pub fn threshold_bytes(&self) -> u64 {
         rule::threshold_bytes(self.limit)
     }
 
     /// Whether the last review found the limit exceeded, or too little left for busy connections.
-    #[doc(hidden)]
     pub fn is_full(&self) -> bool {
         self.account.is_full.load(Relaxed)
     }
 
     /// The size up to which one receive buffer grows.
-    #[doc(hidden)]
     pub fn largest_receive_bytes(&self) -> u64 {
         self.largest_bytes(Direction::Receive).into()
     }

@@ -67,7 +67,6 @@ impl JvmOptions {
 }
 
 /// The system property `name` as a JVM that Kafka's scripts start in this environment would have it.
-#[doc(hidden)]
 pub fn jvm_property(name: &str) -> Option<String> {
     JvmOptions::of_environment().property(name).map(|(_, value)| value.to_owned())
 }

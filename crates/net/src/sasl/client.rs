@@ -103,7 +103,6 @@ impl Settings {
 
 /// Why a client cannot log in.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct LoginError {
     /// A description of why the login failed.
     pub reason: String,
@@ -158,7 +157,6 @@ impl Login {
     }
 
     /// A login that always fails, if the settings have a login module that only accepts logins and has no credentials.
-    #[doc(hidden)]
     pub fn without_credentials(settings: &Settings, sections: &[&str]) -> Option<Self> {
         let mechanism = Self::mechanism_of(settings).ok()?;
         let error = Self::configure(settings, sections).err()?;

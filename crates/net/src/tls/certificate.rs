@@ -37,7 +37,6 @@ pub(super) enum CertificateError {
 
 /// A certificate's names and validity.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Certificate {
     /// The subject in RFC 2253 form, as Java's `X500Principal` spells it.
     pub subject: String,
@@ -89,13 +88,11 @@ impl Certificate {
     }
 
     /// This certificate, and the intermediate authority that its key store has for it.
-    #[doc(hidden)]
     pub fn chain(&self) -> impl Iterator<Item = &Certificate> {
         std::iter::once(self).chain(self.intermediate.as_deref())
     }
 
     /// The certificate of [`Certificate::chain`] that expires first.
-    #[doc(hidden)]
     pub fn first_to_expire(&self) -> &Certificate {
         self.chain().min_by_key(|it| it.not_after).unwrap_or(self)
     }
@@ -107,7 +104,6 @@ impl Certificate {
 
     /// Says why peers refuse the certificate at `now`, in seconds since 1970, if it or its intermediate authority has
     /// expired or is not valid yet.
-    #[doc(hidden)]
     pub fn date_problem(&self, now: i64) -> Option<String> {
         self.chain().find_map(|it| it.check_validity(now).err()).map(|error| error.to_string())
     }

@@ -64,7 +64,6 @@ impl ServerTls {
     }
 
     /// Like [`ServerTls::load`], but its own certificate may be outside its validity period if `is_tolerated` says so.
-    #[doc(hidden)]
     pub fn load_tolerating(
         settings: &TlsSettings,
         is_tolerated: &dyn Fn(&Certificate) -> bool,
@@ -228,7 +227,6 @@ impl ClientTls {
     }
 
     /// Like [`ClientTls::load`], but its own certificate may be outside its validity period if `is_tolerated` says so.
-    #[doc(hidden)]
     pub fn load_tolerating(
         settings: &TlsSettings,
         is_tolerated: &dyn Fn(&Certificate) -> bool,
@@ -279,7 +277,6 @@ impl ClientTls {
     }
 
     /// The client's own certificate, if it has one.
-    #[doc(hidden)]
     pub fn certificate(&self) -> Option<&Certificate> {
         self.certificate.as_deref()
     }

@@ -46,7 +46,6 @@ impl From<Refusal> for Error {
 /// A property or a store that cannot be used. It never contains a secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{name}: {reason}")]
-#[non_exhaustive]
 pub struct TlsConfigError {
     /// The TLS property that cannot be used, without a listener's prefix.
     pub property: &'static str,
@@ -58,7 +57,6 @@ pub struct TlsConfigError {
 
 /// Why a handshake or a session failed. After the handshake it is the inner error of an [`io::Error`].
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum TlsError {
     /// The peer closed the connection without sending anything.
     #[error("the peer closed the connection without a TLS handshake")]

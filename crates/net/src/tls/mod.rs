@@ -10,7 +10,6 @@ mod crl;
 mod der;
 mod engine;
 mod error;
-#[doc(hidden)]
 pub mod fuzz;
 mod handshake;
 mod keys;

@@ -60,7 +60,6 @@ impl TlsMemory {
 
     /// Lets each thread keep its encryption buffer until it ends, so that threads share no lock. A copy from
     /// [`TlsMemory::with_budgets`] does not inherit this, because it may serve threads for which no buffer is planned.
-    #[doc(hidden)]
     #[must_use]
     pub fn kept_by_threads(mut self) -> Self {
         self.windows.are_kept = true;

@@ -16,7 +16,6 @@ const MAX_TURNS: usize = 4;
 
 impl ClientTls {
     /// Runs a handshake with `server`, without a socket. There is no host, so this client must not verify host names.
-    #[doc(hidden)]
     pub fn try_handshake(&self, server: &ServerTls) -> Result<(), TlsError> {
         let name = ServerName::IpAddress(Ipv4Addr::LOCALHOST.into());
         let mut client = Engine::Client(UnbufferedClientConnection::new(Arc::clone(&self.config), name)?);

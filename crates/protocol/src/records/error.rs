@@ -5,7 +5,6 @@ use std::fmt;
 
 /// An error about a batch or a record inside it. Input was untrusted; nothing was allocated beyond the limits.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum BatchError {
     /// The magic byte is not 2. Kafka 4.x (KIP-724) knows no older format in produce requests.
     #[error("magic byte is {found}, only 2 is supported")]
@@ -232,7 +231,6 @@ impl BatchError {
 
 /// What is wrong with the bytes of one record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum RecordFault {
     /// A varint does not end, or carries more bits than its type has.
     #[error("{field} is not a valid varint")]
@@ -288,7 +286,6 @@ pub enum RecordFault {
 
 /// The fields of a record, in their order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the names are Kafka's and say it all")]
 pub enum Field {
     Length,
     Attributes,
@@ -336,7 +333,6 @@ pub struct RecordError {
 
 /// Why a well-formed record is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum RefusedBecause {
     /// The topic is compacted and the record has no key.
     #[error("compacted topic cannot accept a record without a key")]

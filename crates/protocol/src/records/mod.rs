@@ -56,7 +56,6 @@ pub use crc::{Crc32c, crc_of};
 pub use cursor::{Header, Headers, RecordCursor, RecordView};
 pub use deflate::compressor_memory_bytes;
 pub use error::{BatchError, BatchErrorKind, Field, RecordError, RecordFault, RefusedBecause};
-#[doc(hidden)]
 pub use fetched::{FetchedBatchError, check_fetched_batch};
 pub use header::{
     BatchHeader, CRC_COVERED_START, HEADER_SIZE_BYTES, LOG_OVERHEAD_BYTES, MAGIC_POSITION, MAGIC_V2,

@@ -9,7 +9,6 @@ use super::{Field, RecordFault};
 
 /// One record's offset, timestamp and byte ranges. The ranges count from the start of the record's length field.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RecordSpan {
     /// The record's absolute offset.
     pub offset: i64,

@@ -9,7 +9,6 @@ const MAX_HEADERS: i32 = 1024;
 
 /// The real sizes of a record whose view was truncated.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct Truncated {
     /// The original sizes in bytes of a truncated record's key, its value, and the key and value of each header that was
     /// kept; 0 for null.

@@ -4,7 +4,6 @@ use thiserror::Error;
 
 /// Why bytes were refused. Every variant can be caused by a peer or a file; none is a bug of ours.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[non_exhaustive]
 pub enum DecodeError {
     /// A value or a length reaches beyond the end of the frame.
     #[error("{needed} bytes are needed at byte {at}, {available} are left")]
@@ -135,7 +134,6 @@ impl DecodeError {
 /// Why a value cannot be written at a version. Always a mistake of the caller, never of a peer; Kafka's classes
 /// throw at the same places.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[non_exhaustive]
 pub enum EncodeError {
     /// This version of the message is not supported.
     #[error("{message} has versions {min} to {max}, not {version}")]

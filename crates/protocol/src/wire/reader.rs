@@ -133,7 +133,7 @@ impl<'a> Reader<'a> {
 macro_rules! read_number {
     ($($name:ident)*) => {
         /// Methods that read fixed-size, big-endian numbers. They fail only with [`DecodeError::Truncated`].
-        #[allow(missing_docs, clippy::missing_errors_doc, reason = "named after the type they return")]
+        #[allow(clippy::missing_errors_doc, reason = "named after the type they return")]
         impl Reader<'_> {
             $(pub fn $name(&mut self) -> Result<$name, DecodeError> {
                 Ok($name::from_be_bytes(self.array_of()?))

@@ -272,7 +272,6 @@ impl Leader {
     }
 
     /// As [`Leader::fetched`], but a follower joins the ISR only once it has applied the leader's `log_start`.
-    #[doc(hidden)]
     pub fn fetched_with_log_start(
         &mut self,
         position: Position,
@@ -431,7 +430,6 @@ pub fn effective_min_isr(min_insync_replicas: i32, replica_count: usize) -> usiz
 /// Whether a follower reports records that the leader has deleted. [`divergence`] cannot check those, so the follower stays
 /// out of the ISR until it has deleted them too. Kafka admits it one fetch earlier, and can then elect a replica with
 /// records that were never committed.
-#[doc(hidden)]
 pub fn keeps_deleted_records(follower_log_start: i64, leader_log_start: i64) -> bool {
     (0..leader_log_start).contains(&follower_log_start)
 }

@@ -4,7 +4,6 @@ use weir_protocol::messages::ErrorCode;
 
 /// The id and the epoch of the next request. The default value has no session.
 #[derive(Debug, Default, Clone, Copy)]
-#[non_exhaustive]
 pub struct SessionEpoch {
     /// The fetch session's id; 0 if there is no session.
     pub id: i32,

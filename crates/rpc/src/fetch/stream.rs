@@ -39,7 +39,6 @@ pub struct ResponseStream {
 
 /// The fields that precede a partition's records in a Fetch response.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct PartitionHeader {
     /// The partition index.
     pub index: i32,

@@ -4,7 +4,6 @@ use weir_net::{Frame, FrameError};
 
 /// The tagged fields that follow a partition's records, from version 12.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PartitionTags {
     /// The last epoch that the fetcher's log shares with the leader's, and its end offset.
     pub diverging_epoch: Option<(i32, i64)>,

@@ -85,7 +85,6 @@ pub enum Verdict {
 
 /// What a disk operation has changed, as [`FaultHook::after`] learns it.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Change<'a> {
     /// The file or directory exists now. It may have existed before.
     Created(&'a Path),

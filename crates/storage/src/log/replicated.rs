@@ -23,7 +23,6 @@ use crate::sync::rank::WRITER;
 
 /// The result of a follower's append.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Replicated {
     /// Bytes of the batches that were appended.
     pub size_bytes: usize,

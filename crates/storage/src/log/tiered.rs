@@ -26,7 +26,6 @@ use crate::sync::{AtomicI64, Mutex};
 
 /// How a log uses remote storage.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Tiering {
     /// Tiered storage is disabled for this log, so the whole log is on the local disk.
     #[default]
@@ -68,7 +67,6 @@ impl TierState {
 
 /// A closed segment with its files open, so that they stay readable whatever happens to the log.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct SealedSegment {
     /// The segment's base offset.
     pub base_offset: i64,

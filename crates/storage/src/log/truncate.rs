@@ -67,7 +67,6 @@ impl Log {
 
     /// Whether the log end offset may promise records that the disk lacks, because they await the sync that
     /// `flush.messages` requires or a truncation has failed halfway. It never blocks.
-    #[doc(hidden)]
     pub fn is_end_unsettled(&self) -> bool {
         self.awaits_sync() || self.lifecycle.has_failed_truncation()
     }
@@ -76,7 +75,6 @@ impl Log {
     ///
     /// # Errors
     /// As [`Self::truncate_to`] and [`Self::flush`].
-    #[doc(hidden)]
     pub fn settle_end(&self, now_ms: i64) -> Result<(), StorageError> {
         self.finish_truncation(now_ms)?;
         self.flush(now_ms).map(drop)

@@ -48,7 +48,6 @@ impl Log {
     /// Whether the last stable offset may be out of date, because the log's writer lock was busy when the high watermark
     /// advanced. It then advances later without an append, so a reader that waits for it must poll. Call this before
     /// [`Self::last_stable_offset`].
-    #[doc(hidden)]
     pub fn is_last_stable_offset_late(&self) -> bool {
         self.refresh_first_unstable();
         self.offsets.is_first_unstable_stale()

@@ -71,7 +71,6 @@ type ListedReplica = (Arc<Log>, Option<Arc<PlannedMove>>);
 
 /// Why a replica could not be moved.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum MoveError {
     /// The topic's name does not fit in the name of the `-future` directory. As in Kafka, it must not be shortened.
     #[error("the topic's name is too long")]

@@ -24,7 +24,6 @@ pub(super) struct Preference {
 
 impl LogManager {
     /// Remembers that the log of `name` should be created in `dir`, if `lease` can grow to cover the entry.
-    #[doc(hidden)]
     pub fn prefer_dir(&self, name: &TopicPartition, dir: &Arc<LogDir>, mut lease: Lease, now_ms: i64) {
         let is_covered = lease.try_cover((ENTRY_BYTES + name.topic().len()) as u64).is_ok();
         let mut preferences = self.preferred_dirs.lock();

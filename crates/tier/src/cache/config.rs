@@ -15,7 +15,6 @@ const ENTRY_BYTES: u64 = 1536;
 
 /// Where the cache lives and how large it may grow.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct CacheConfig {
     /// The directory for the cache's files, which are unlinked.
     pub dir: PathBuf,

@@ -98,7 +98,6 @@ pub async fn until_ready<T>(mut request: impl FnMut() -> Lookup<T>) -> Result<T,
 
 /// The statistics of the tiered storage cache: counters since startup, and its current usage.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct CacheStats {
     /// The number of record reads that the cache served without waiting for a download.
     pub hits: u64,

@@ -18,7 +18,6 @@ pub use table::{Readable, SegmentTable};
 
 /// A partition of one incarnation of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PartitionId {
     /// The topic's name.
     pub topic: Arc<str>,
@@ -75,7 +74,6 @@ impl SegmentState {
 
 /// What a segment's metadata has beyond [`RemoteSegment`]. Only a plug-in needs it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Annotation {
     /// The broker that copied the segment.
     pub broker_id: i32,
@@ -94,7 +92,6 @@ impl Annotation {
 
 /// All that is recorded about a segment: Kafka's `RemoteLogSegmentMetadata`.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Described {
     /// The partition to which the segment belongs.
     pub partition: PartitionId,
@@ -109,7 +106,6 @@ pub struct Described {
 
 /// The metadata of one remote segment. It takes 64 bytes of memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RemoteSegment {
     /// The segment's id, which distinguishes copies of the same offsets.
     pub id: Uuid,

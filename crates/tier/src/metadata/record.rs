@@ -16,7 +16,6 @@ pub const DECODE_FACTOR: usize = 8;
 
 /// A record of `__remote_log_metadata`, which describes a change to one remote segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Record {
     /// The partition to which the segment belongs.
     pub partition: PartitionId,
@@ -41,7 +40,6 @@ pub enum Change {
 
 /// A value that claims to be remote log metadata and cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RecordError {
     /// The value of the remote log metadata record is malformed.
     #[error(transparent)]

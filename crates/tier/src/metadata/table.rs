@@ -24,7 +24,6 @@ const ANNOTATIONS_BASE_BYTES: usize = 640;
 
 /// A remote segment, and the offset up to which its records are part of the partition's current log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Readable {
     /// The remote segment from which the requested records can be read.
     pub segment: RemoteSegment,
@@ -215,7 +214,6 @@ impl SegmentTable {
     }
 
     /// The highest offset whose copy this table has seen finish, even if that segment has been deleted since.
-    #[doc(hidden)]
     pub fn highest_copied_offset(&self) -> Option<i64> {
         self.highest_copied_offset
     }

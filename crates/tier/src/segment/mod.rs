@@ -98,7 +98,6 @@ impl Segments {
 
 /// A batch in a remote segment.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Located {
     /// The batch's byte position in the segment.
     pub position: u64,
@@ -110,7 +109,6 @@ pub struct Located {
 
 /// Complete batches of a remote segment whose CRCs have been verified. They are pinned in the local cache.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Batches {
     /// The file ranges that hold the batches read from the remote segment, in order.
     pub ranges: Vec<FileRange>,

@@ -244,7 +244,6 @@ pub fn redact_url(url: &str) -> String {
 }
 
 /// Fuzzes the parser with a URL on the first line, and a `name=value` option on each further line.
-#[doc(hidden)]
 pub fn fuzz_store_config(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let (url, options) = text.split_once('\n').unwrap_or((&text, ""));

@@ -15,7 +15,6 @@ pub struct ConfigError(pub(crate) String);
 
 /// What a failed request means for its caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ErrorKind {
     /// The store reports that the object does not exist.
     NotFound,

@@ -19,7 +19,6 @@ const THREAD_BYTES: u64 = 128 * KIB;
 
 /// A kind of store, named by the scheme of its URL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum StoreKind {
     /// `file://`: a directory, local or mounted.
     File,

@@ -284,7 +284,6 @@ impl Store {
 
 /// Fuzzes the parser of Hadoop's configuration files.
 #[cfg(feature = "hdfs")]
-#[doc(hidden)]
 pub fn fuzz_hadoop_configuration(data: &[u8]) {
     hdfs::configuration::fuzz(data);
 }

@@ -44,7 +44,6 @@ const MAX_NAMED: usize = 5;
 
 /// One finding of the check whether weir can take over a Kafka node.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Finding {
     /// The finding's machine-readable category: `properties`, `directories`, `metadata`, `features`, `quorum`, `partitions`,
     /// `tls`, `sasl`, `listeners`, `tiered-storage`, `budget`, `topics`, `requests`, `metrics` or `zookeeper`.
@@ -62,7 +61,6 @@ impl Finding {
 
 /// A summary of the data in the directories of the Kafka node to take over.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Node {
     /// The `node.id` of the Kafka node to take over.
     pub node_id: i32,
@@ -99,7 +97,6 @@ pub struct Node {
 
 /// The result of [`check`]. weir can take over if there is no blocker.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Report {
     /// The contents of the node's directories, or `None` if they could not be read.
     pub node: Option<Node>,

@@ -19,7 +19,6 @@ const CONNECTIONS: u64 = 2000;
 
 /// The configured and the suggested values of `memory.budget.bytes` for the node to take over.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Budget {
     /// The `memory.budget.bytes` that the node is configured with.
     pub configured_bytes: u64,

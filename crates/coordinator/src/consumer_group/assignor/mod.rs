@@ -17,7 +17,6 @@ use super::{Assignment, ConsumerGroup, TopicCatalog};
 
 /// A server-side assignor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Assignor {
     /// Balances the number of partitions and moves as few as it can.
     Uniform,

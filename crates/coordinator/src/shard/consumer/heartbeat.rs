@@ -77,7 +77,6 @@ impl Shard {
     }
 
     /// Restarts the session of a member whose heartbeat the broker refuses, and changes nothing else.
-    #[doc(hidden)]
     pub fn keep_consumer_alive(&mut self, now_ms: i64, token: Token, request: &Request) -> Effects {
         let mut effects = Effects::default();
         let (groups, mut turn) = self.turn(now_ms, &mut effects);

@@ -73,7 +73,6 @@ impl Shard {
     }
 
     /// Whether the broker is still initializing or deleting the share state of this group, which has no members.
-    #[doc(hidden)]
     pub fn is_share_state_busy(&self, now_ms: i64, group_id: &str) -> bool {
         let typed = self.groups.get(group_id).and_then(|group| group.typed.as_deref());
         matches!(typed, Some(TypedGroup::Share(it)) if it.roster.is_empty() && now_ms < it.busy_until_ms)

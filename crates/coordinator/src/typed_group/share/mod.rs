@@ -53,7 +53,6 @@ impl GroupProtocol for Share {
 
 /// Partitions whose state the broker must now initialize or delete in the share coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StateChange {
     /// The state epoch of this change. It fences share partition leaders that have read an earlier share state.
     pub state_epoch: i32,

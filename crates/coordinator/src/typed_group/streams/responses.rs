@@ -11,7 +11,6 @@ use crate::roster::Member;
 
 /// The result of a StreamsGroupHeartbeat.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct StreamsHeartbeatReply {
     /// The StreamsGroupHeartbeat response, still without the tasks and endpoints, whose size grows with the group.
     /// [`crate::TypedGroupView::complete`] adds them.

@@ -26,13 +26,11 @@ impl LogDir {
     }
 
     /// Whether requests no longer wait for this hung directory.
-    #[doc(hidden)]
     pub fn is_timed_out(&self) -> bool {
         self.timed_out.load(Ordering::Relaxed)
     }
 
     /// Sets [`Self::is_timed_out`].
-    #[doc(hidden)]
     pub fn set_timed_out(&self, is_timed_out: bool) {
         self.timed_out.store(is_timed_out, Ordering::Relaxed);
     }
@@ -41,7 +39,6 @@ impl LogDir {
     ///
     /// # Errors
     /// [`StorageError::Io`] while the directory is hung and has timed out.
-    #[doc(hidden)]
     pub fn check_not_timed_out(&self) -> Result<(), StorageError> {
         if self.is_timed_out() { self.check_responsive() } else { Ok(()) }
     }

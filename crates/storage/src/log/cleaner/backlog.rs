@@ -9,7 +9,6 @@ use crate::log::tiered::Tiering;
 
 /// The compaction work that is outstanding in one log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CleanerBacklog {
     /// The first dirty offset: the cleaner has not yet processed the keys from here on.
     pub first_dirty_offset: i64,

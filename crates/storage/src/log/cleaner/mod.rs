@@ -43,7 +43,6 @@ use crate::sync::{AtomicBool, AtomicI64, AtomicU64, MutexGuard, RecursiveRwLock,
 
 /// The settings of a compacted topic, and the cleaner's own.
 #[derive(Debug, Clone, Copy, PartialEq)]
-#[non_exhaustive]
 pub struct CleanerConfig {
     /// `delete.retention.ms`: how long tombstones and obsolete markers stay after their first cleaning.
     pub delete_retention_ms: i64,
@@ -75,7 +74,6 @@ impl Default for CleanerConfig {
 
 /// Statistics of one cleaner pass.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-#[non_exhaustive]
 pub struct CleanerStats {
     /// The bytes of the log's dirty section whose keys were added to the key map.
     pub mapped_bytes: u64,
@@ -93,7 +91,6 @@ pub struct CleanerStats {
 
 /// Why a cleaner pass ended early. The segments that it had already replaced stay replaced.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum CleanerError {
     /// The caller stopped the pass, or retention, truncation or deletion removed its segments.
     #[error("the pass was interrupted")]

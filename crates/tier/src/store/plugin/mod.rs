@@ -47,7 +47,6 @@ const MIN_COPY_BYTES_PER_SECOND: u64 = 256 * 1024;
 const MIN_FAILURES: u32 = 3;
 
 /// The settings of a Java RemoteStorageManager plug-in and of the child process that hosts it.
-#[non_exhaustive]
 pub struct PluginConfig {
     /// `remote.log.storage.manager.class.path`.
     pub class_path: String,
