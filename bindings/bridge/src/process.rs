@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
-use weir_client::embed::{partial_limit, with_named_limit};
+use weir_client::embed::{partial_limit, with_limit};
 use weir_client::{ConsumerConfig, MemoryLimit};
 
 use crate::runtime::Threads;
@@ -139,7 +139,7 @@ impl Process {
         };
         let config = match &self.limit {
             Some(limit) => {
-                with_named_limit(options.config(defaults.buffer_memory(usize::MAX))?, &limit.pools, name)?
+                with_limit(options.config(defaults.buffer_memory(usize::MAX))?, &limit.pools, name)?
             }
             None => options.config(defaults)?,
         };

@@ -159,19 +159,9 @@ pub fn failed_token(reason: String) -> OAuthToken {
     OAuthToken::failed(reason)
 }
 
-/// Gives the consumer a pool of its `buffer.memory` that borrows from `limit`.
-pub fn with_limit(config: ConsumerConfig, limit: &MemoryLimit) -> Result<ConsumerConfig> {
-    let pool = limit.pool(config.buffer_memory)?;
-    Ok(config.memory_pool(pool))
-}
-
-/// Like [`with_limit`], and the consumer's errors call the limit by the `name` of the user's setting.
-#[doc(hidden)]
-pub fn with_named_limit(
-    config: ConsumerConfig,
-    limit: &MemoryLimit,
-    name: &'static str,
-) -> Result<ConsumerConfig> {
+/// Gives the consumer a pool of its `buffer.memory` that borrows from `limit`. Its errors call the limit by the `name` of the user's
+/// setting.
+pub fn with_limit(config: ConsumerConfig, limit: &MemoryLimit, name: &'static str) -> Result<ConsumerConfig> {
     let pool = limit.named_pool(config.buffer_memory, name)?;
     Ok(config.memory_pool(pool))
 }
@@ -251,18 +241,16 @@ impl Reader {
 
     /// Makes each poll stop after `bytes`. The caller takes the rest of it with [`next_round`](Self::next_round), and so need not hold
     /// all its records at once.
-    #[doc(hidden)]
     pub fn poll_in_rounds(&mut self, bytes: usize) {
         self.consumer.poller.round_bytes = bytes;
     }
 
-    #[doc(hidden)]
+    /// Whether the last poll has records left for [`Self::next_round`].
     pub fn has_next_round(&self) -> bool {
         self.consumer.poller.has_next_round()
     }
 
     /// Replaces `records`, which are the last round of a poll, with its next round. It does not wait, so that round can be empty.
-    #[doc(hidden)]
     pub fn next_round(&mut self, records: &mut Vec<Record>) {
         let Consumer { poller, handle, .. } = &mut self.consumer;
         poller.next_round(&handle.shared, records);
@@ -378,7 +366,6 @@ impl Control {
     }
 
     /// Moves the positions back before all records of the latest poll, which are then fetched again.
-    #[doc(hidden)]
     pub fn take_back(&self) {
         self.shared.take_back();
     }

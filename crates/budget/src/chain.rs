@@ -117,20 +117,6 @@ impl ChunkChain {
         }
         slices
     }
-
-    /// Copies the chain's first bytes into `out`. Returns false if the chain is shorter than `out`.
-    pub fn copy_head(&self, out: &mut [u8]) -> bool {
-        if out.len() > self.len {
-            return false;
-        }
-        let mut done = 0;
-        for slice in self.slices(0) {
-            let part = slice.len().min(out.len() - done);
-            out[done..done + part].copy_from_slice(&slice[..part]);
-            done += part;
-        }
-        true
-    }
 }
 
 #[cfg(test)]
@@ -180,9 +166,6 @@ mod tests {
             assert_eq!(chain.missing(), 0);
             assert_eq!(gathered(&chain, 0), bytes);
             assert_eq!(gathered(&chain, CHUNK_BYTES + 5), &bytes[CHUNK_BYTES + 5..]);
-            let mut head = [0; 61];
-            assert!(chain.copy_head(&mut head));
-            assert_eq!(head, bytes[..61]);
             drop(chain);
             assert_eq!(budget.used(), 0);
         }

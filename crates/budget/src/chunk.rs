@@ -1,8 +1,7 @@
 //! Pools of equally sized memory chunks, recycled last-in first-out so that warm memory is used again first.
 //!
 //! Invariant: an uncached pool allocates only when it has no idle chunk, so chunks in use plus idle never exceed the most that leases
-//! ever allowed at once. [`ChunkPool::trim`] gives idle memory back to the allocator. If the chunks' budget also covers
-//! other memory, [`ChunkPool::beside`] frees idle chunks so that both fit in the budget.
+//! ever allowed at once. [`ChunkPool::trim`] gives idle memory back to the allocator.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -37,10 +36,6 @@ struct Idle {
     accounted: Accounted,
     /// The lease that covers the pool's idle chunks, if the pool is a cache.
     lease: Option<Lease>,
-    /// The number of chunks in use, unless the pool is a cache.
-    lent: usize,
-    /// Bytes leased from the chunks' budget for memory other than chunks.
-    beside: u64,
 }
 
 impl Default for ChunkPool {
@@ -61,7 +56,7 @@ impl ChunkPool {
     }
 
     /// Creates a chunk pool that frees its idle chunks when `memory` is short. They are leased from `cache`, a
-    /// [`Lifetime::Cache`](crate::Lifetime::Cache) budget of `memory`, so this pool needs no [`ChunkPool::beside`].
+    /// [`Lifetime::Cache`](crate::Lifetime::Cache) budget of `memory`.
     pub fn cached(chunk_bytes: usize, memory: &Pool, cache: &Budget) -> Self {
         let idle = || Idle::new(Some(cache.empty_lease(Holder::new("idle chunks", 0))));
         let shards = (0..if chunk_bytes < SHARD_BYTES { memory.shards() } else { 0 })
@@ -106,7 +101,10 @@ impl ChunkPool {
         for idle in self.0.all() {
             let mut idle = lock(idle);
             let keep = idle.chunks.len() - count(&idle).min(idle.chunks.len());
-            let unneeded = idle.split_off(keep, self.0.chunk_bytes);
+            let removed = idle.chunks.split_off(keep);
+            // The chunks stay accounted until they are freed.
+            let unleased_bytes = if idle.lease.is_none() { removed.len() * self.0.chunk_bytes } else { 0 };
+            let unneeded = (removed, idle.accounted.split(unleased_bytes as u64));
             idle.chunks.shrink_to(keep);
             idle.fewest = keep;
             let kept = (keep * self.0.chunk_bytes) as u64;
@@ -116,22 +114,6 @@ impl ChunkPool {
         }
     }
 
-    /// Accounts for `bytes` of non-chunk memory leased from the chunks' budget, whose limit is `limit`. No lease covers
-    /// idle chunks, so it frees those that would exceed the limit together with that memory. Call it after taking the
-    /// lease and before allocating, and drop the result once the memory is freed.
-    pub fn beside(&self, bytes: u64, limit: u64) -> Beside {
-        let displaced = {
-            let mut idle = lock(&self.0.idle);
-            idle.beside += bytes;
-            let most = limit.saturating_sub(idle.beside) / (self.0.chunk_bytes as u64).max(1);
-            let keep = usize::try_from(most).unwrap_or(usize::MAX).saturating_sub(idle.lent);
-            let keep = keep.min(idle.chunks.len());
-            idle.split_off(keep, self.0.chunk_bytes)
-        };
-        drop(displaced);
-        Beside { pool: self.clone(), bytes }
-    }
-
     fn put_back(&self, bytes: Box<[u8]>) {
         let own = self.0.own().filter(|idle| (idle.chunks.len() + 1) * self.0.chunk_bytes <= SHARD_BYTES);
         let mut idle = own.unwrap_or_else(|| self.0.shared());
@@ -139,7 +121,6 @@ impl ChunkPool {
         if idle.lease.as_mut().is_none_or(|lease| lease.try_cover(needed).is_ok()) {
             idle.chunks.push(bytes);
         }
-        idle.lent -= usize::from(idle.lease.is_none());
         idle.settle(self.0.chunk_bytes);
     }
 }
@@ -161,29 +142,13 @@ impl Inner {
 
 impl Idle {
     fn new(lease: Option<Lease>) -> Mutex<Self> {
-        Mutex::new(Idle {
-            chunks: Vec::new(),
-            fewest: 0,
-            accounted: Accounted::new(0),
-            lease,
-            lent: 0,
-            beside: 0,
-        })
+        Mutex::new(Idle { chunks: Vec::new(), fewest: 0, accounted: Accounted::new(0), lease })
     }
 
     fn pop(&mut self, chunk_bytes: usize) -> Option<Box<[u8]>> {
         let chunk = self.chunks.pop();
-        self.lent += usize::from(self.lease.is_none());
         self.settle(chunk_bytes);
         chunk
-    }
-
-    /// Removes all but `keep` chunks. They stay accounted until the result has freed them.
-    fn split_off(&mut self, keep: usize, chunk_bytes: usize) -> (Vec<Box<[u8]>>, Accounted) {
-        let removed = self.chunks.split_off(keep);
-        self.fewest = self.fewest.min(keep);
-        let bytes = if self.lease.is_none() { removed.len() * chunk_bytes } else { 0 };
-        (removed, self.accounted.split(bytes as u64))
     }
 
     fn settle(&mut self, chunk_bytes: usize) {
@@ -191,20 +156,6 @@ impl Idle {
         if self.lease.is_none() {
             self.accounted.set((self.chunks.len() * chunk_bytes) as u64);
         }
-    }
-}
-
-/// A guard, returned by [`ChunkPool::beside`], that records memory which shares a chunk pool's budget but is not in chunks.
-#[derive(Debug)]
-#[must_use = "the room is there for as long as this lives"]
-pub struct Beside {
-    pool: ChunkPool,
-    bytes: u64,
-}
-
-impl Drop for Beside {
-    fn drop(&mut self) {
-        lock(&self.pool.0.idle).beside -= self.bytes;
     }
 }
 
@@ -255,45 +206,6 @@ mod tests {
         assert_eq!(pool.idle_bytes(), CHUNK_BYTES as u64, "one of the two was needed");
         pool.trim();
         assert_eq!(pool.idle_bytes(), 0);
-    }
-
-    #[test]
-    fn idle_chunks_give_way_to_other_memory_of_their_budget() {
-        let budget = Budget::root("receive", 10_000);
-        let pool = ChunkPool::of(1000);
-        let mut rng = weir_testkit::rng();
-        let mut next = |bound: u64| rng.u64(..bound);
-        let (mut chains, mut others, mut displaced) = (Vec::new(), Vec::new(), 0);
-        for _ in 0..20_000 {
-            match next(5) {
-                0 | 1 => {
-                    let chunks = 1 + next(10);
-                    if let Ok(lease) = budget.try_lease(chunks * 1000, Holder::default()) {
-                        // Take a random number of chunks, because a real chain is usually not filled to its leased capacity.
-                        let taken: Vec<Chunk> = (0..next(chunks + 1)).map(|_| pool.take()).collect();
-                        chains.push((taken, lease));
-                    }
-                }
-                2 => {
-                    let bytes = 1 + next(6000);
-                    if let Ok(lease) = budget.try_lease(bytes, Holder::default()) {
-                        let before = pool.idle_bytes();
-                        others.push((pool.beside(bytes, budget.limit()), lease));
-                        displaced += before - pool.idle_bytes();
-                    }
-                }
-                3 if !chains.is_empty() => drop(chains.swap_remove(next(chains.len() as u64) as usize)),
-                _ if !others.is_empty() => drop(others.swap_remove(next(others.len() as u64) as usize)),
-                _ => {}
-            }
-            let lent: usize = chains.iter().map(|(taken, _)| taken.len()).sum();
-            let beside: u64 = others.iter().map(|(_, lease)| lease.bytes()).sum();
-            let held = lent as u64 * 1000 + pool.idle_bytes() + beside;
-            assert!(held <= budget.limit(), "{held} bytes: {lent} chunks lent, {beside} bytes beside");
-        }
-        weir_testkit::assert_on_fixed_seeds!(displaced > 100_000, "{displaced}");
-        drop(others);
-        assert_eq!(pool.0.idle.lock().unwrap().beside, 0);
     }
 
     #[test]

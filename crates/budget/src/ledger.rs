@@ -19,7 +19,7 @@ use crate::lock::lock;
 use crate::report::Holder;
 
 /// How many times smaller memory requests may overtake one larger request in a budget's queue.
-pub const MAX_PASSES: u32 = 32;
+pub(crate) const MAX_PASSES: u32 = 32;
 /// A pool counts as contended for this long after a request failed for lack of its memory.
 const SHORTAGE_LASTS: Duration = Duration::from_secs(1);
 

@@ -31,13 +31,13 @@ mod tests;
 
 pub use account::{Accounted, accounted_bytes};
 pub use chain::ChunkChain;
-pub use chunk::{Beside, CHUNK_BYTES, Chunk, ChunkPool};
+pub use chunk::{CHUNK_BYTES, Chunk, ChunkPool};
 pub use counting::{
     CountingAllocator, allocated_bytes, peak_allocated_bytes, peak_unaccounted_bytes, reset_peaks,
 };
 pub use error::BudgetError;
 pub use lease::{Budget, Lease, LeaseFuture};
-pub use ledger::{Lifetime, MAX_PASSES};
+pub use ledger::Lifetime;
 pub use plan::{Plan, PlanError, Term};
 pub use pool::{Pool, PoolReport};
 pub use purge::set_allocator_purge;

@@ -1,7 +1,8 @@
 //! The queue and the leases of a single budget.
 
+use crate::ledger::MAX_PASSES;
 use crate::lock::lock;
-use crate::{Budget, BudgetError, Holder, Lease, LeaseFuture, MAX_PASSES};
+use crate::{Budget, BudgetError, Holder, Lease, LeaseFuture};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -50,21 +50,17 @@ fn check_unaccounted_peak(budget: &Budget) {
 /// Idle chunks stay accounted until they are freed.
 fn check_freed_chunks(budget: &Budget) {
     let pool = ChunkPool::new();
-    let trim = |pool: &ChunkPool| (0..2).for_each(|_| pool.trim());
-    let displace = |pool: &ChunkPool| drop(pool.beside(BYTES, BYTES));
-    for free in [trim, displace] {
-        reset_peaks();
-        allocate_during(|| {
-            for _ in 0..200 {
-                let lease = budget.try_lease(BYTES, Holder::new("test", 0)).unwrap();
-                let chunks: Vec<_> = (0..BYTES / pool.chunk_bytes() as u64).map(|_| pool.take()).collect();
-                drop((chunks, lease));
-                free(&pool);
-                assert_eq!(pool.idle_bytes(), 0);
-            }
-        });
-        assert!(peak_unaccounted_bytes() < BYTES / 2, "{}", peak_unaccounted_bytes());
-    }
+    reset_peaks();
+    allocate_during(|| {
+        for _ in 0..200 {
+            let lease = budget.try_lease(BYTES, Holder::new("test", 0)).unwrap();
+            let chunks: Vec<_> = (0..BYTES / pool.chunk_bytes() as u64).map(|_| pool.take()).collect();
+            drop((chunks, lease));
+            (0..2).for_each(|_| pool.trim());
+            assert_eq!(pool.idle_bytes(), 0);
+        }
+    });
+    assert!(peak_unaccounted_bytes() < BYTES / 2, "{}", peak_unaccounted_bytes());
 }
 
 /// Runs `work` on another thread. Meanwhile, this thread's allocations update the peaks.

@@ -45,12 +45,9 @@ pub use estimate::StateEstimate;
 pub use group::GroupState;
 pub use member::WAITING_REQUEST_BYTES;
 pub use offsets::CommittedOffset;
-pub use partition::{java_string_hash, partition_for};
+pub use partition::partition_for;
 pub use records::{Decoded, decode as decode_record};
-pub use shard::{
-    DescribedGroup, DescribedMember, GroupFilter, GroupView, ListedGroup, MemberView, OffsetsView, Replayed,
-    Shard, ShardStats,
-};
+pub use shard::{GroupFilter, GroupView, ListedGroup, MemberView, OffsetsView, Replayed, Shard, ShardStats};
 pub use subscription::visit_subscription_topics;
 pub use typed_group::{
     ClientInfo, MembershipSettings, ShareSettings, StateChange, StreamsHeartbeatReply, StreamsSettings,

@@ -1,7 +1,7 @@
 //! Which partition of `__consumer_offsets` a group lives in.
 
 /// `String.hashCode` of Java, over UTF-16 units.
-pub fn java_string_hash(text: &str) -> i32 {
+pub(crate) fn java_string_hash(text: &str) -> i32 {
     text.encode_utf16().fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
 }
 

@@ -217,9 +217,7 @@ struct Numbered(Vec<String>);
 
 impl ConsumerEnvironment for &'static Numbered {
     fn settings(&self, _: &str) -> ConsumerSettings<'_> {
-        let mut settings = ConsumerSettings::default();
-        settings.assignment_interval_ms = 0;
-        settings
+        ConsumerSettings { assignment_interval_ms: 0, ..ConsumerSettings::default() }
     }
 
     fn topics(&self) -> Box<dyn TopicCatalog> {

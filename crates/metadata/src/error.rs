@@ -99,13 +99,8 @@ fn shown(value: &str) -> String {
 }
 
 impl MetadataError {
-    /// Whether the failed call can succeed later without a change by the caller. It is false for every metadata error.
-    pub fn is_retriable(&self) -> bool {
-        false
-    }
-
     /// Formats this error with the wording that Kafka's tools and clients expect.
-    pub fn kafka_message(&self) -> String {
+    pub(crate) fn kafka_message(&self) -> String {
         match self {
             Self::InvalidValue { name, value, reason } => {
                 let mut reason = reason.clone();

@@ -30,28 +30,14 @@ pub fn name(level: i16) -> Option<&'static str> {
     usize::try_from(level - FIRST_NAMED).ok().and_then(|index| NAMES.get(index)).copied()
 }
 
-/// The level of a release (`3.9`) or of a level's name (`3.9-IV0`), as `--release-version` takes it.
-pub fn from_release(release: &str) -> Option<i16> {
-    let parts: Vec<&str> = release.split('.').collect();
-    let short = match parts.as_slice() {
-        // Ignore a release's patch number: 3.9.1 has the same level as 3.9.
-        [major, minor, patch] if patch.chars().all(|c| c.is_ascii_digit()) => format!("{major}.{minor}"),
-        _ => release.to_owned(),
-    };
-    let matches =
-        |known: &&str| **known == short || known.split_once("-IV").is_some_and(|(name, _)| name == short);
-    let index = NAMES.iter().rposition(matches)?;
-    i16::try_from(index).ok().map(|index| index + FIRST_NAMED)
-}
-
 /// Whether lowering `metadata.version` from `from` to `to` crosses a level that changes the metadata records, and so could
 /// lose metadata.
-pub fn downgrade_loses_metadata(from: i16, to: i16) -> bool {
+pub(crate) fn downgrade_loses_metadata(from: i16, to: i16) -> bool {
     CHANGING.iter().any(|level| to < *level && *level <= from)
 }
 
 /// Whether the log of this level may hold metadata transactions (KIP-868).
-pub fn has_transactions(level: i16) -> bool {
+pub(crate) fn has_transactions(level: i16) -> bool {
     level >= 14
 }
 
@@ -74,19 +60,6 @@ mod tests {
         assert_eq!(name(34), Some("4.5-IV0"));
         assert_eq!(name(6), None);
         assert_eq!(name(35), None);
-        for level in 7..=34 {
-            assert_eq!(from_release(name(level).unwrap()), Some(level));
-        }
-    }
-
-    #[test]
-    fn a_release_is_its_newest_level() {
-        assert_eq!(from_release("3.9"), Some(21));
-        assert_eq!(from_release("3.9.1"), Some(21));
-        assert_eq!(from_release("4.0"), Some(25));
-        assert_eq!(from_release("4.4"), Some(33));
-        assert_eq!(from_release("2.8"), None);
-        assert_eq!(from_release(""), None);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use weir_protocol::wire::{Reader, Sink, put_record_frame, read_record_frame};
 use crate::MetadataError;
 
 /// The version of the frame that wraps each metadata record.
-pub const FRAME_VERSION: u32 = 1;
+pub(crate) const FRAME_VERSION: u32 = 1;
 
 macro_rules! metadata_records {
     ($($(#[$doc:meta])* $name:ident($record:ident);)*) => {
@@ -214,7 +214,7 @@ impl VersionedRecord {
     ///
     /// # Errors
     /// A field that the version cannot carry, or a length beyond the format.
-    pub fn encode(&self, w: &mut dyn Sink) -> Result<(), MetadataError> {
+    pub(crate) fn encode(&self, w: &mut dyn Sink) -> Result<(), MetadataError> {
         put_record_frame(w, FRAME_VERSION, self.record.key(), self.version);
         self.record.encode_message(w, self.version)
     }

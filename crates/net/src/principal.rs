@@ -21,10 +21,10 @@ struct Named {
 
 impl Principal {
     /// `User:ANONYMOUS`.
-    pub const ANONYMOUS: Principal = Principal(None);
+    pub(crate) const ANONYMOUS: Principal = Principal(None);
 
     /// Creates the principal `<principal_type>:<name>`.
-    pub fn new(principal_type: &str, name: &str) -> Self {
+    pub(crate) fn new(principal_type: &str, name: &str) -> Self {
         let text = [principal_type, name].join(":").into_boxed_str();
         Principal(
             (&*text != ANONYMOUS).then(|| {

@@ -235,9 +235,6 @@ impl Receiver {
         }
     }
 
-    /// Has no effect. It remains because 0.4.0 exported it.
-    pub fn expect_small_frame(&mut self) {}
-
     /// Records the size of a batch, as a prediction of the next one's size.
     pub fn note_batch(&mut self, bytes: usize) {
         self.batches_are_large = bytes > WINDOW_BYTES - SMALL_BYTES;

@@ -79,7 +79,7 @@ impl Transport {
     }
 
     /// Gives the socket's buffers their ceilings while the memory for all sockets is short, and lifts those afterwards. Call it
-    /// a few times a second, after [`Transport::queued_bytes`] of all sockets.
+    /// a few times a second, after `measure_queues` of all sockets.
     pub fn rebalance_buffers(&self) {
         if let Some(buffers) = &self.buffers {
             buffers.rebalance(&self.stream);
@@ -91,12 +91,13 @@ impl Transport {
         self.buffers.as_ref().is_some_and(|buffers| buffers.may_have_dropped(&self.stream))
     }
 
-    /// Measures the kernel memory in the socket's queues, in bytes. It includes any room that is kept for dropped segments.
-    pub fn queued_bytes(&self) -> u64 {
+    #[cfg(test)]
+    pub(crate) fn queued_bytes(&self) -> u64 {
         self.measure_queues().into_iter().map(u64::from).sum()
     }
 
-    /// As [`Transport::queued_bytes`], for the receive queue and for the send queue.
+    /// Measures the kernel memory in the socket's receive queue and send queue, in bytes. It includes any room that is kept for
+    /// dropped segments.
     pub(crate) fn measure_queues(&self) -> [u32; 2] {
         match &self.buffers {
             Some(buffers) => buffers.queued_bytes(&self.stream),
@@ -327,31 +328,8 @@ impl Transport {
         Ok(())
     }
 
-    /// Sends `length` bytes of `file` from `position` on; without TLS, they are not copied into this process.
-    /// Fails with `UnexpectedEof` when the file is shorter. Not cancel-safe, like [`Transport::send_bytes`].
-    pub async fn send_file(
-        &self,
-        state: &ConnectionState,
-        file: BorrowedFd<'_>,
-        position: u64,
-        length: u64,
-    ) -> io::Result<()> {
-        let (mut offset, end) = (position, position + length);
-        while offset < end {
-            match self.try_send_file(file, offset, end - offset) {
-                Ok(count) => {
-                    offset += count;
-                    state.progressed_if_holding();
-                    tokio::task::coop::consume_budget().await;
-                }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.writable().await?,
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
-    }
-
-    /// Performs one step of [`Transport::send_file`]: it may block on reading the file, but never waits for the socket.
+    /// Sends up to `length` bytes of `file` from `position` on; without TLS, they are not copied into this process. It may block on
+    /// reading the file, but never waits for the socket. It fails with `UnexpectedEof` if the file is shorter.
     /// Returns the bytes sent, or `WouldBlock`. The next send must begin with the unsent bytes.
     pub fn try_send_file(&self, file: BorrowedFd<'_>, mut position: u64, length: u64) -> io::Result<u64> {
         let window = length.min(SEND_WINDOW_BYTES as u64) as usize;

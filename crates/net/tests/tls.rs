@@ -141,6 +141,21 @@ fn bytes_of<T>(value: T) -> u64 {
     before.saturating_sub(allocated_bytes())
 }
 
+/// Sends a range of a file in the steps that the broker takes.
+async fn send_file(
+    transport: &weir_net::Transport,
+    file: &std::fs::File,
+    mut range: std::ops::Range<u64>,
+) -> std::io::Result<()> {
+    while !range.is_empty() {
+        match transport.try_send_file(file.as_fd(), range.start, range.end - range.start) {
+            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => transport.writable().await?,
+            sent => range.start += sent?,
+        }
+    }
+    Ok(())
+}
+
 #[tokio::test]
 async fn bytes_pass_unchanged_whatever_the_records_the_reads_and_the_key_updates() {
     let server = Server::start(LIMITS, 1 << 20).await;
@@ -194,7 +209,7 @@ async fn bytes_pass_unchanged_whatever_the_records_the_reads_and_the_key_updates
         while at < data.len() {
             let part = &data[at..at + size(&mut random, data.len() - at)];
             match random.u8(..4) {
-                0 => transport.send_file(state, file.as_fd(), at as u64, part.len() as u64).await,
+                0 => send_file(transport, &file, at as u64..(at + part.len()) as u64).await,
                 1 => {
                     transport
                         .send_vectored(&mut part.chunks(7001).map(IoSlice::new).collect::<Vec<_>>())
@@ -206,7 +221,7 @@ async fn bytes_pass_unchanged_whatever_the_records_the_reads_and_the_key_updates
             .unwrap();
             at += part.len();
         }
-        assert!(transport.send_file(state, file.as_fd(), at as u64, 1).await.is_err(), "the file is shorter");
+        assert!(send_file(transport, &file, at as u64..at as u64 + 1).await.is_err(), "the file is shorter");
         assert_eq!(server.buffers.used(), 0);
         drop(receiver);
         assert!(peer.await.unwrap() == *data);

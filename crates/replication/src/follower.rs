@@ -1,10 +1,8 @@
-//! A follower's decisions: where to truncate, which batches to append, and how far its offsets may advance.
+//! A follower's decisions: where to truncate, and how far its offsets may advance.
 //!
 //! They apply to a response only while the leader epoch and the log end are those of its request. A request's
 //! `LastFetchedEpoch` is the epoch of the last batch in the log: an epoch that this replica led without an append does not
 //! count, or the leader would report a divergence that no truncation removes.
-
-use weir_protocol::records::{FetchedBatchError, check_fetched_batch};
 
 use crate::EpochEnd;
 
@@ -18,30 +16,6 @@ pub fn truncation_offset(leader: EpochEnd, own: Option<EpochEnd>, log_end: i64, 
     }
     let own_end = own.filter(|_| leader.epoch >= 0).map_or(log_end, |own| own.end_offset);
     leader.end_offset.min(own_end).min(log_end)
-}
-
-/// What a follower does with a batch that it has fetched from the leader.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    /// Append the fetched batch. Its base offset may lie above the log end, where the leader has compacted.
-    Append,
-    /// The batch is from a later leader epoch than the request's, so it was not checked for divergence (KAFKA-18723). Drop
-    /// it, the rest of the partition's records, and the response's high watermark.
-    LaterEpoch,
-    /// The fetched batch begins below the follower's log end. This is an error, unless the log is empty and can restart at
-    /// the batch's base offset.
-    Overlaps,
-}
-
-/// Decides what a follower does with a fetched batch. `request_epoch` is the `CurrentLeaderEpoch` of the Fetch request.
-///
-/// The broker need not call this, because a log refuses the same batches when they are appended.
-pub fn check_batch(request_epoch: i32, log_end: i64, batch_epoch: i32, base_offset: i64) -> Verdict {
-    match check_fetched_batch(request_epoch, log_end, batch_epoch, base_offset) {
-        Ok(()) => Verdict::Append,
-        Err(FetchedBatchError::LaterEpoch) => Verdict::LaterEpoch,
-        Err(FetchedBatchError::Overlaps) => Verdict::Overlaps,
-    }
 }
 
 /// The follower's high watermark after the appends of a response without an error or a divergence.
@@ -87,6 +61,8 @@ pub fn out_of_range(log_end: i64, leader_log_start: i64, leader_log_end: i64) ->
 
 #[cfg(test)]
 mod tests {
+    use weir_protocol::records::{FetchedBatchError, check_fetched_batch};
+
     use super::*;
 
     fn end(epoch: i32, end_offset: i64) -> EpochEnd {
@@ -105,10 +81,10 @@ mod tests {
 
     #[test]
     fn only_batches_up_to_the_epoch_of_the_request_and_from_the_log_end_are_appended() {
-        assert_eq!(check_batch(4, 10, 4, 10), Verdict::Append);
-        assert_eq!(check_batch(4, 10, 2, 15), Verdict::Append);
-        assert_eq!(check_batch(4, 10, 5, 10), Verdict::LaterEpoch);
-        assert_eq!(check_batch(4, 10, 4, 9), Verdict::Overlaps);
+        assert_eq!(check_fetched_batch(4, 10, 4, 10), Ok(()));
+        assert_eq!(check_fetched_batch(4, 10, 2, 15), Ok(()));
+        assert_eq!(check_fetched_batch(4, 10, 5, 10), Err(FetchedBatchError::LaterEpoch));
+        assert_eq!(check_fetched_batch(4, 10, 4, 9), Err(FetchedBatchError::Overlaps));
     }
 
     #[test]

@@ -75,12 +75,6 @@ impl RequestWriter {
         self.renew_at.is_some_and(|at| at <= Instant::now())
     }
 
-    /// Resizes the socket's kernel buffers toward its share of the memory limit for all sockets,
-    /// [`Options::sockets`](crate::Options::sockets).
-    pub fn rebalance_buffers(&self) {
-        self.transport.rebalance_buffers();
-    }
-
     /// Returns the versions of an API that the peer supports, or `None` if it does not support the API.
     pub fn versions(&self, key: ApiKey) -> Option<RangeInclusive<i16>> {
         self.versions.get(&key.code()).cloned()

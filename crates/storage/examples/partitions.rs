@@ -83,7 +83,7 @@ fn main() -> Result<(), AnyError> {
             println!("checkpoint: {:.3} s", start.elapsed().as_secs_f64());
             let start = Instant::now();
             manager.tick(0);
-            manager.apply_retention(0);
+            manager.apply_retention(0, &|_| true);
             println!("tick and retention: {:.3} s", start.elapsed().as_secs_f64());
             manager.close(1, 0)?;
         }

@@ -48,7 +48,7 @@ pub struct FlushTimes {
 
 impl FlushTimes {
     /// The number of buckets with an upper bound. One more bucket counts longer syncs.
-    pub const BUCKETS: usize = 19;
+    pub(crate) const BUCKETS: usize = 19;
 
     /// The upper bound of bucket `index`, microseconds: powers of two from 128 µs to 34 s.
     pub fn bucket_us(index: usize) -> u64 {

@@ -56,7 +56,6 @@ pub use manager::{
     Claim, LogManager, LogManagerConfig, LogTopics, MoveError, MovingLog, PlannedMove, StartSummary,
 };
 pub use offsets::{HighWatermark, LastStableOffset, LogEndOffset, LogStartOffset, RecoveryPoint};
-pub use producer::entry::BatchMetadata;
 pub use producer::quota::ProducerIdQuota;
 pub use producer::state::{ActiveProducer, AppendOrigin};
 pub use segment::LOG_SUFFIX;

@@ -48,7 +48,7 @@ impl TopicPartition {
     }
 
     /// The name of a directory that no topic claims: `<topic>-<partition>.<unique>-stray`.
-    pub fn stray_dir_name(&self, unique: &[u8; 16]) -> String {
+    pub(crate) fn stray_dir_name(&self, unique: &[u8; 16]) -> String {
         self.suffixed(unique, STRAY_SUFFIX)
     }
 

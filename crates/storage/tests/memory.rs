@@ -106,7 +106,7 @@ fn segments() {
     drop((log, manager));
     let manager = home.start(NOW).unwrap();
     check(manager.shared().segments.used());
-    assert_eq!(manager.apply_retention(i64::MAX).deleted_segments, 2049);
+    assert_eq!(manager.apply_retention(i64::MAX, &|_| true).deleted_segments, 2049);
     check(1);
 }
 

@@ -181,7 +181,7 @@ async fn start_and_serve(
     let (interrupt, interrupted) = oneshot::channel();
     let watch = tokio::spawn(watch_startup(signals, Arc::clone(settings), is_started, interrupt));
     let interrupted = async { drop(interrupted.await) };
-    let server = match Server::start_with_fitted_budget(config.clone(), can_grow, interrupted).await {
+    let server = match Server::start(config.clone(), can_grow, interrupted).await {
         Ok(server) => Some(server),
         Err(error @ ServerError::LoweredBudgetTooSmall) => {
             tracing::info!("{error}; starting again with a larger one");

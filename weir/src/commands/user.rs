@@ -1,7 +1,7 @@
 //! `weir user`: lists, creates and deletes SCRAM users, on a cluster or in the log directory of a stopped server.
 
 use std::io::{self, BufRead, IsTerminal, Read, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum, value_parser};
 use rustix::termios::{self, LocalModes, OptionalActions};

@@ -23,7 +23,9 @@ pub(crate) async fn server(dir: &Path) -> Server {
     ] {
         properties.set_override(setting).unwrap();
     }
-    Server::start(BrokerConfig::from_properties(&properties).unwrap().config).await.unwrap()
+    Server::start(BrokerConfig::from_properties(&properties).unwrap().config, false, std::future::pending())
+        .await
+        .unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -72,17 +72,6 @@ impl Consumer {
         self.reassign(&removed, partitions)
     }
 
-    /// Adds `partitions` to the consumer's assignment. A partition that is assigned already seeks to the given [`Start`]
-    /// position.
-    pub fn incremental_assign(&self, partitions: &[(TopicPartition, Start)]) -> Result<()> {
-        self.reassign(&[], partitions)
-    }
-
-    /// Stops reading `partitions`.
-    pub fn incremental_unassign(&self, partitions: &[TopicPartition]) -> Result<()> {
-        self.reassign(partitions, &[])
-    }
-
     fn reassign(&self, removed: &[TopicPartition], added: &[(TopicPartition, Start)]) -> Result<()> {
         self.call(|| {
             if self.relay.dialect == Dialect::Java && self.subscribed.lock().is_some() {

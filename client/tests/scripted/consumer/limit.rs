@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use weir_client::MemoryLimit;
-use weir_client::embed::{partial_limit, with_named_limit};
+use weir_client::embed::{partial_limit, with_limit};
 
 use super::support::*;
 
@@ -172,7 +172,7 @@ async fn a_record_above_a_shared_limit_names_that_setting_and_a_size_that_delive
         data.fill(&cluster, 1);
         let limited = |mib: usize, own_bytes| {
             let limit = partial_limit(mib * MIB, mib * MIB / 4 * 3).unwrap();
-            assigned(&cluster, with_named_limit(config(&cluster, own_bytes), &limit, "weir.memory").unwrap())
+            assigned(&cluster, with_limit(config(&cluster, own_bytes), &limit, "weir.memory").unwrap())
         };
         let error = async |mib, own_bytes| {
             Progress::default().read_to_error(&mut limited(mib, own_bytes).await).await.to_string()

@@ -33,7 +33,6 @@ pub(crate) fn consumer_code(error: &ConsumerError) -> ErrorCode {
     match error {
         ConsumerError::Group(error) => group_code(error),
         ConsumerError::Protocol { code, .. } => *code,
-        _ => ErrorCode::UNKNOWN_SERVER_ERROR,
     }
 }
 

@@ -371,7 +371,7 @@ mod tests {
     }
 
     fn plan(budget_mib: u64, processors: u64, features: &[Feature]) -> Layout {
-        Layout::with_features(&PlanInputs { processors, ..inputs(budget_mib * MIB) }, features).unwrap()
+        Layout::new(&PlanInputs { processors, ..inputs(budget_mib * MIB) }, features).unwrap()
     }
 
     fn generated(random: &mut fastrand::Rng) -> (PlanInputs, Vec<Feature>) {

@@ -21,10 +21,8 @@ use weir_net::SocketBuffers;
 use weir_net::tls::TLS_WINDOW_BYTES;
 
 pub(crate) use self::charges::REPLICA_BYTES;
-pub use self::charges::{
-    CONNECTION_BYTES, FILE_BYTES, PARTITION_BYTES, PRODUCER_ID_BYTES, SEGMENT_BYTES, SESSION_PARTITION_BYTES,
-    WAITING_BYTES,
-};
+pub(crate) use self::charges::{CONNECTION_BYTES, FILE_BYTES, PRODUCER_ID_BYTES, SESSION_PARTITION_BYTES};
+pub use self::charges::{PARTITION_BYTES, SEGMENT_BYTES, WAITING_BYTES};
 pub(crate) use self::choice::Sizes;
 pub use self::concurrency::ConcurrencyLimit;
 use self::concurrency::Provided;
@@ -64,7 +62,7 @@ const BUDGET: &str = "memory.budget.bytes";
 /// The configured properties from which the memory plan is computed. A limit that is `None` is not set, so only the
 /// available memory restricts what it counts.
 #[derive(Clone, Debug)]
-pub struct PlanInputs {
+pub(crate) struct PlanInputs {
     /// The server's total memory budget (`memory.budget.bytes`).
     pub budget_bytes: u64,
     /// The limit on open connections, if `max.connections` is set.
@@ -81,11 +79,6 @@ pub struct PlanInputs {
     pub max_session_partitions: Option<u64>,
     /// The limit on waiting requests, if `max.waiting.requests` is set.
     pub max_waiting_requests: Option<u64>,
-    /// The largest batch (`message.max.bytes`). It does not affect the memory plan, because large batches are spooled to
-    /// disk.
-    pub message_max_bytes: u64,
-    /// The memory for decompression. It does not affect the memory plan, because decompression borrows from the shared pool.
-    pub decompression_bytes: u64,
     /// The number of processors that the machine has.
     pub processors: u64,
 }
@@ -206,13 +199,8 @@ impl PlanInputs {
 
 impl Layout {
     /// Divides `memory.budget.bytes` into a memory plan. If the reserved amounts or the configured limits do not fit, the
-    /// error names the property to change and a budget that is enough.
-    pub fn new(inputs: &PlanInputs) -> Result<Layout, PlanError> {
-        Self::with_features(inputs, &[])
-    }
-
-    /// Like [`Layout::new`], but the memory plan also includes the budgets that the optional `features` need.
-    pub(crate) fn with_features(inputs: &PlanInputs, features: &[Feature]) -> Result<Layout, PlanError> {
+    /// error names the property to change and a budget that is enough. The plan includes the budgets that the optional `features` need.
+    pub(crate) fn new(inputs: &PlanInputs, features: &[Feature]) -> Result<Layout, PlanError> {
         Self::of(inputs, features, 0).map_err(|error| PlanError {
             enough: Self::sufficient_budget(inputs, features, error.needed),
             ..error
@@ -456,12 +444,6 @@ impl Layout {
         self.counts.connections.saturating_mul(self.receive_buffer_bytes).min(self.page_cache_bytes())
     }
 
-    /// Creates the memory budgets of this plan. Their reserved amounts sum to less than the total budget, so this fails only
-    /// if the table that defines the budgets is wrong.
-    pub fn budgets(&self) -> Result<Budgets, BudgetError> {
-        Ok(self.memory()?.budgets)
-    }
-
     pub(crate) fn memory(&self) -> Result<Memory, BudgetError> {
         let pool = Pool::new(self.pool_bytes, self.state_bytes).for_threads(self.thread_plan.cores);
         pool.allow_overhead(self.overhead_bytes());
@@ -491,7 +473,7 @@ impl Layout {
     }
 
     /// The limits of the memory plan, each with the name of the property that sets it.
-    pub fn limits(&self) -> [(&'static str, u64); 7] {
+    pub(crate) fn limits(&self) -> [(&'static str, u64); 7] {
         let counts = &self.counts;
         [
             (Use::Connections, counts.connections),
@@ -520,8 +502,6 @@ mod tests {
             max_producer_ids: None,
             max_session_partitions: None,
             max_waiting_requests: None,
-            message_max_bytes: 1_048_588,
-            decompression_bytes: 5 * MIB,
             processors: 4,
         }
     }
@@ -529,7 +509,7 @@ mod tests {
     #[test]
     fn tls_is_in_the_plan_only_when_it_is_on() {
         let terms = |features| {
-            let layout = Layout::with_features(&inputs(32 * MIB), features).unwrap();
+            let layout = Layout::new(&inputs(32 * MIB), features).unwrap();
             assert_eq!(layout.plan.sum(), 32 * MIB);
             assert_eq!(layout.memory().unwrap().tls.is_some(), !features.is_empty());
             layout.plan.terms.iter().filter(|term| term.name.starts_with("tls")).count()
@@ -539,7 +519,7 @@ mod tests {
 
     #[test]
     fn a_cluster_member_keeps_its_reserves_while_clients_hold_the_pool() {
-        let layout = Layout::with_features(&inputs(32 * MIB), &[Feature::Cluster, Feature::Tls]).unwrap();
+        let layout = Layout::new(&inputs(32 * MIB), &[Feature::Cluster, Feature::Tls]).unwrap();
         let memory = layout.memory().unwrap();
         let fill = |budget: &Budget| budget.try_lease(budget.available(), Default::default()).unwrap();
         let _held =
@@ -553,13 +533,13 @@ mod tests {
         ] {
             assert!(budget.reserve() > 0 && budget.available() >= budget.reserve(), "{budget:?}");
         }
-        assert_eq!(Layout::new(&inputs(32 * MIB)).unwrap().memory().unwrap().replication.limit(), 0);
+        assert_eq!(Layout::new(&inputs(32 * MIB), &[]).unwrap().memory().unwrap().replication.limit(), 0);
     }
 
     #[test]
     fn the_defaults_fit_every_sensible_budget_and_the_sum_never_exceeds_it() {
         for budget in [32 * MIB, 48 * MIB, 64 * MIB, 100 * MIB, 256 * MIB, 1024 * MIB, 64 * 1024 * MIB] {
-            let layout = Layout::new(&inputs(budget)).unwrap();
+            let layout = Layout::new(&inputs(budget), &[]).unwrap();
             assert_eq!(layout.plan.sum(), budget, "{}", layout.plan);
             assert!(layout.pool_bytes > budget / 5 * 2, "{}", layout.plan);
             assert!(layout.uses().all(|it| it.limit_bytes - it.reserve_bytes < layout.pool_bytes));
@@ -568,7 +548,7 @@ mod tests {
 
     #[test]
     fn sixty_four_mebibytes_hold_ten_thousand_connections_and_seven_batches() {
-        let layout = Layout::new(&inputs(64 * MIB)).unwrap();
+        let layout = Layout::new(&inputs(64 * MIB), &[]).unwrap();
         assert!(layout.counts.connections >= 10_100, "{:?}", layout.counts);
         let memory = layout.memory().unwrap();
         let _open = memory.connections.try_lease(10_100 * CONNECTION_BYTES, Default::default()).unwrap();
@@ -577,8 +557,9 @@ mod tests {
 
     #[test]
     fn a_cap_reserves_nothing_and_can_exceed_the_default_share() {
-        let usual = Layout::new(&inputs(64 * MIB)).unwrap();
-        let capped = Layout::new(&PlanInputs { max_partitions: Some(14_000), ..inputs(64 * MIB) }).unwrap();
+        let usual = Layout::new(&inputs(64 * MIB), &[]).unwrap();
+        let capped =
+            Layout::new(&PlanInputs { max_partitions: Some(14_000), ..inputs(64 * MIB) }, &[]).unwrap();
         assert!(usual.counts.partitions < 14_000);
         assert_eq!(capped.counts, Counts { partitions: 14_000, ..usual.counts });
         assert!(capped.memory().unwrap().partitions.available() >= 14_000 * PARTITION_BYTES);
@@ -586,15 +567,16 @@ mod tests {
 
     #[test]
     fn a_machine_with_many_processors_gets_as_many_threads_as_the_budget_allows() {
-        let threads =
-            |budget| Layout::new(&PlanInputs { processors: 192, ..inputs(budget) }).unwrap().threads.workers;
+        let threads = |budget| {
+            Layout::new(&PlanInputs { processors: 192, ..inputs(budget) }, &[]).unwrap().threads.workers
+        };
         assert_eq!((threads(64 * MIB), threads(256 * MIB), threads(4096 * MIB)), (13, 77, 192));
     }
 
     #[test]
     fn a_count_that_does_not_fit_is_refused_with_its_property() {
-        let error =
-            Layout::new(&PlanInputs { max_connections: Some(1_000_000), ..inputs(64 * MIB) }).unwrap_err();
+        let error = Layout::new(&PlanInputs { max_connections: Some(1_000_000), ..inputs(64 * MIB) }, &[])
+            .unwrap_err();
         assert_eq!((error.property, error.bytes), ("max.connections", 1_000_000 * CONNECTION_BYTES));
         assert!(error.to_string().contains("lower max.connections"), "{error}");
     }
@@ -607,22 +589,16 @@ mod tests {
             PlanInputs { max_partitions: Some(1_000_000), ..inputs(256 * MIB) },
             PlanInputs { max_metadata_bytes: Some(i64::MAX as u64), ..inputs(64 * MIB) },
         ] {
-            let error = Layout::new(&refused).unwrap_err();
+            let error = Layout::new(&refused, &[]).unwrap_err();
             assert!(error.enough > refused.budget_bytes && error.enough.is_multiple_of(MIB), "{error}");
-            Layout::new(&PlanInputs { budget_bytes: error.enough, ..refused }).unwrap();
+            Layout::new(&PlanInputs { budget_bytes: error.enough, ..refused }, &[]).unwrap();
         }
     }
 
     #[test]
     fn the_largest_budget_is_divided_too() {
-        let layout = Layout::new(&inputs(i64::MAX as u64)).unwrap();
+        let layout = Layout::new(&inputs(i64::MAX as u64), &[]).unwrap();
         let sum: u64 = layout.pool_bytes;
         assert!(sum > i64::MAX as u64 / 16 * 14 && layout.plan.sum() <= i64::MAX as u64, "{}", layout.plan);
-    }
-
-    #[test]
-    fn the_batch_size_limit_does_not_affect_the_plan() {
-        let large = Layout::new(&PlanInputs { message_max_bytes: 1 << 30, ..inputs(64 * MIB) }).unwrap();
-        assert_eq!(large.plan.terms, Layout::new(&inputs(64 * MIB)).unwrap().plan.terms);
     }
 }

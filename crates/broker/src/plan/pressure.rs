@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn only_state_that_cannot_be_reclaimed_is_pressure_and_a_refusal_comes_at_one() {
-        let layout = Layout::new(&inputs(64 << 20)).unwrap();
+        let layout = Layout::new(&inputs(64 << 20), &[]).unwrap();
         let memory = layout.memory().unwrap();
         let of = |name| memory.pressure(&layout).into_iter().find(|(it, _)| *it == name).unwrap().1;
         let fill = |budget: &Budget| budget.try_lease(budget.available(), Holder::new("test", 0)).unwrap();

@@ -80,7 +80,7 @@ impl Request {
 }
 
 fn setup(budget_bytes: u64) -> (Layout, Memory, Vec<Lease>) {
-    let layout = Layout::new(&inputs(budget_bytes)).unwrap();
+    let layout = Layout::new(&inputs(budget_bytes), &[]).unwrap();
     let memory = layout.memory().unwrap();
     let state = layout.uses().zip(&memory.uses).filter(|(it, _)| it.lifetime == Lifetime::State);
     let state = state.map(|(_, budget)| budget.empty_lease(HOLDER)).collect();

@@ -68,9 +68,8 @@ mod tests {
         for budget in [32, 64, 256, 4096] {
             for (processors, dirs) in [1, 2, 8, 64].into_iter().flat_map(|it| [(it, 1), (it, 2), (it, 24)]) {
                 let inputs = PlanInputs { processors, ..inputs(budget * MIB) };
-                let plan = Layout::with_features(&inputs, &[Feature::Cluster, Feature::LogDirs(dirs)])
-                    .unwrap()
-                    .thread_plan;
+                let plan =
+                    Layout::new(&inputs, &[Feature::Cluster, Feature::LogDirs(dirs)]).unwrap().thread_plan;
                 assert!(plan.has_spares(), "{plan:?}");
                 for limit in [plan.inline, plan.blocking] {
                     assert!(dirs == 1 || limit.total - limit.per_dir >= limit.per_dir, "{plan:?}");
@@ -81,7 +80,7 @@ mod tests {
 
     #[test]
     fn the_smallest_budget_goes_without_spare_threads() {
-        let smallest = (64..).find_map(|it| Layout::new(&inputs(it * MIB / 4)).ok()).unwrap();
+        let smallest = (64..).find_map(|it| Layout::new(&inputs(it * MIB / 4), &[]).ok()).unwrap();
         assert!(!smallest.thread_plan.has_spares());
     }
 }

@@ -109,13 +109,14 @@ impl CleanerContext<'_> {
     fn config_of(&self, log: &Log) -> Option<CleanerConfig> {
         let settings = self.topics.by_name(log.topic_partition().topic())?.settings.load_full();
         let (topic, broker) = (&settings.config, self.config.load());
-        let mut config = CleanerConfig::default();
-        config.delete_retention_ms = topic.delete_retention_ms;
-        config.min_compaction_lag_ms = topic.min_compaction_lag_ms;
-        config.max_compaction_lag_ms = topic.max_compaction_lag_ms;
-        config.min_cleanable_dirty_ratio = topic.min_cleanable_dirty_ratio;
-        config.max_map_bytes = broker.get(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE).max(0) as u64;
-        config.map_load_factor = broker.get(keys::LOG_CLEANER_IO_BUFFER_LOAD_FACTOR);
+        let config = CleanerConfig {
+            delete_retention_ms: topic.delete_retention_ms,
+            min_compaction_lag_ms: topic.min_compaction_lag_ms,
+            max_compaction_lag_ms: topic.max_compaction_lag_ms,
+            min_cleanable_dirty_ratio: topic.min_cleanable_dirty_ratio,
+            max_map_bytes: broker.get(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE).max(0) as u64,
+            map_load_factor: broker.get(keys::LOG_CLEANER_IO_BUFFER_LOAD_FACTOR),
+        };
         (topic.compact && !settings.is_provisional && is_enabled(&broker) && log.log_dir().is_online())
             .then_some(config)
     }
@@ -186,7 +187,7 @@ impl Cleaner {
             context.config.load().get(keys::LOG_CLEANER_BACKOFF_MS).max(50).saturating_mul(RETRY_BACKOFFS);
         let (mut due, mut uncleanable) = (Vec::new(), Uncleanable::default());
         let (mut max_ratio, mut max_delay_ms) = (0_f64, 0);
-        for log in context.logs.responsive_logs_where(&|log| context.set.contains(log)) {
+        for log in context.logs.responsive_logs(&|log| context.set.contains(log)) {
             let Some(config) = context.config_of(&log) else {
                 log.set_uncleanable_since_ms(None);
                 continue;

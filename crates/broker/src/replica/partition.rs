@@ -501,8 +501,8 @@ impl Partition {
         self.log.producer_count()
     }
 
-    pub(crate) fn active_producers_at_most(&self, most: usize) -> Vec<ActiveProducer> {
-        self.log.active_producers_at_most(most)
+    pub(crate) fn active_producers(&self, most: usize) -> Vec<ActiveProducer> {
+        self.log.active_producers(most)
     }
 
     pub(crate) fn size_bytes(&self) -> u64 {

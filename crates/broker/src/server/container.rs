@@ -47,7 +47,7 @@ fn first_plan_from(config: &BrokerConfig, bytes: u64) -> Result<Layout, PlanErro
 ///
 /// # Errors
 /// No budget has a plan.
-pub fn largest_plan(
+pub(crate) fn largest_plan(
     config: &BrokerConfig,
     max_bytes: u64,
     fits: impl Fn(&Layout) -> bool,

@@ -79,10 +79,10 @@ pub(super) fn build(dependencies: Dependencies<'_>) -> Coordinators {
 }
 
 fn transaction_config(properties: &BrokerConfig) -> TransactionConfig {
-    let mut config = TransactionConfig::default();
-    config.max_timeout_ms = properties.get(keys::TRANSACTION_MAX_TIMEOUT_MS);
-    config.id_expiration_ms = properties.get(keys::TRANSACTIONAL_ID_EXPIRATION_MS).into();
-    config.timeout_check_interval_ms = properties.get(keys::TRANSACTION_ABORT_INTERVAL_MS).into();
-    config.expiration_check_interval_ms = properties.get(keys::TRANSACTION_EXPIRATION_INTERVAL_MS).into();
-    config
+    TransactionConfig {
+        max_timeout_ms: properties.get(keys::TRANSACTION_MAX_TIMEOUT_MS),
+        id_expiration_ms: properties.get(keys::TRANSACTIONAL_ID_EXPIRATION_MS).into(),
+        timeout_check_interval_ms: properties.get(keys::TRANSACTION_ABORT_INTERVAL_MS).into(),
+        expiration_check_interval_ms: properties.get(keys::TRANSACTION_EXPIRATION_INTERVAL_MS).into(),
+    }
 }

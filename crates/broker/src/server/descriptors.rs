@@ -42,7 +42,7 @@ pub(super) fn hard_descriptor_limit() -> u64 {
 }
 
 /// Raises this process's soft limit on descriptors to the hard one and returns it.
-pub fn raise_descriptor_limit() -> u64 {
+pub(crate) fn raise_descriptor_limit() -> u64 {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
     // If the limit cannot be raised, it stays as it is, and the plan for open files uses the limit in force.

@@ -72,7 +72,7 @@ pub enum ServerError {
         budget_bytes: u64,
     },
     /// The cluster's metadata, or the replicas that it assigns to this member, need more than the default budget as it was
-    /// lowered for the container. Only `Server::start_with_fitted_budget` returns this, and before the member registers.
+    /// lowered for the container. Only `Server::start` returns this, and before the member registers.
     #[error("the cluster's metadata and this broker's replicas need more than the lowered default budget")]
     LoweredBudgetTooSmall,
     /// The process may not open enough files.

@@ -129,7 +129,7 @@ pub(super) async fn flush_logs(broker: Arc<Broker>) {
 /// startup would check an ever longer tail of each log.
 fn flush(broker: &Broker, set: &LogSet, is_first: bool) {
     let logs = &broker.replicas.logs;
-    let flushed = logs.flush_due_where(now_ms(), &|log| set.contains(log));
+    let flushed = logs.flush_due(now_ms(), &|log| set.contains(log));
     // The log manager logs a failed flush or checkpoint, and log maintenance tries again later.
     if is_first && flushed > 0 && logs.checkpoint_in(&set.dir).is_ok() {
         tracing::info!(logs = flushed, dir = %set.dir.path().display(), "flushed the recovered logs");
@@ -184,7 +184,7 @@ fn run_directory_round(broker: &Broker, set: &LogSet, mut schedule: DirSchedule)
     if now >= schedule.retention || (lacks_space(broker) && now >= schedule.urgent_retention) {
         let every = config.get(keys::LOG_RETENTION_CHECK_INTERVAL_MS).max(1) as u64;
         schedule.retention = now + Duration::from_millis(every);
-        let retained = logs.apply_retention_where(now_ms(), &|log| set.contains(log));
+        let retained = logs.apply_retention(now_ms(), &|log| set.contains(log));
         let (least, factor) = URGENT_RETENTION_EVERY;
         schedule.urgent_retention = now + least.max(factor * now.elapsed());
         if retained.deleted_segments > 0 {

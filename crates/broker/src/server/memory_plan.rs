@@ -38,8 +38,6 @@ pub(super) fn raised_plan(config: &BrokerConfig, raised_bytes: u64) -> Result<La
         max_producer_ids: written(config, keys::MAX_PRODUCER_IDS),
         max_session_partitions: written(config, keys::MAX_FETCH_SESSION_PARTITIONS),
         max_waiting_requests: written(config, keys::MAX_WAITING_REQUESTS),
-        message_max_bytes: 0,
-        decompression_bytes: 0,
         processors,
     };
     let mut features = tiering::features(config);
@@ -59,7 +57,7 @@ pub(super) fn raised_plan(config: &BrokerConfig, raised_bytes: u64) -> Result<La
     if dials_tls || config.listeners().bind.iter().any(|listener| listener.security_protocol.uses_tls()) {
         features.push(Feature::Tls);
     }
-    let mut layout = Layout::with_features(&inputs, &features)?;
+    let mut layout = Layout::new(&inputs, &features)?;
     if raised_bytes > inputs.budget_bytes {
         layout = Layout::of(&inputs, &features, raised_bytes)?;
     }

@@ -73,8 +73,7 @@ use crate::runtime::now_ms;
 use crate::telemetry::progress;
 
 pub use self::budget::startup_plan;
-pub use self::container::{BudgetFit, fit_budget, largest_plan, stored_children};
-pub use self::descriptors::raise_descriptor_limit;
+pub use self::container::{BudgetFit, fit_budget, stored_children};
 pub use self::error::ServerError;
 pub use self::java_providers::{is_provider_misconfigured, query_java_providers};
 pub use self::memory_limit::{check_memory_limit, memory_limit_bytes};

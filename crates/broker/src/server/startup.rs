@@ -49,32 +49,15 @@ use crate::telemetry::{Telemetry, progress};
 const MAX_BACKLOG: i64 = 1024;
 
 impl Server {
-    /// Starts a server: returns when it accepts connections.
+    /// Starts a server, and returns when it accepts connections.
+    ///
+    /// With `is_lowered`, the caller can start again with a larger budget from [`fit_budget`](crate::fit_budget): a member learns the
+    /// size of its cluster only now. A member stops waiting for its controllers when `interrupted` completes. If its logs are open by
+    /// then, the server is returned, to be stopped.
     ///
     /// # Errors
     /// Whatever keeps it from serving, with the property or file to look at.
-    pub async fn start(config: BrokerConfig) -> Result<Server, ServerError> {
-        Self::start_unless(config, std::future::pending()).await
-    }
-
-    /// As [`Server::start`], but a cluster member stops waiting for its controllers when `interrupted` completes. If its
-    /// logs are open by then, the server is returned, to be stopped.
-    ///
-    /// # Errors
-    /// As [`Server::start`], and [`ServerError::Interrupted`].
-    pub async fn start_unless(
-        config: BrokerConfig,
-        interrupted: impl Future<Output = ()>,
-    ) -> Result<Server, ServerError> {
-        Self::start_with_fitted_budget(config, false, interrupted).await
-    }
-
-    /// As [`Server::start_unless`], for a configuration from [`fit_budget`](crate::fit_budget). With
-    /// `is_lowered`, the caller can start again with a larger budget: a member learns the size of its cluster only now.
-    ///
-    /// # Errors
-    /// As [`Server::start_unless`], and [`ServerError::LoweredBudgetTooSmall`].
-    pub async fn start_with_fitted_budget(
+    pub async fn start(
         config: BrokerConfig,
         is_lowered: bool,
         interrupted: impl Future<Output = ()>,
@@ -82,7 +65,7 @@ impl Server {
         Self::start_on(Disk::new(), config, is_lowered, interrupted).await
     }
 
-    /// As [`Server::start_with_fitted_budget`], with the log directories on `disk`.
+    /// As [`Server::start`], with the log directories on `disk`.
     pub(super) async fn start_on(
         disk: Disk,
         config: BrokerConfig,

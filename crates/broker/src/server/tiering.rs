@@ -157,7 +157,6 @@ pub(super) async fn open(
         StoreLocation::Plugin(class) => open_plugin(config, class, plan, &budgets.requests)
             .await
             .map_err(|reason| refusal(tiered(), &reason))?,
-        _ => unreachable!("every kind of location is handled"),
     };
     let tables = Tables::new(&budgets.segments, &store);
     let mut loaded = if config.is_cluster_member() {

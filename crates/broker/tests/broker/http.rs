@@ -24,7 +24,7 @@ fn config(dir: &tempfile::TempDir, http: &str) -> BrokerConfig {
 }
 
 async fn start(dir: &tempfile::TempDir) -> (Server, SocketAddr) {
-    let server = Server::start(config(dir, "127.0.0.1:0")).await.unwrap();
+    let server = Server::start(config(dir, "127.0.0.1:0"), false, std::future::pending()).await.unwrap();
     let address = server.http_address().unwrap();
     (server, address)
 }
@@ -180,7 +180,7 @@ async fn a_taken_port_is_an_error_that_names_the_property_and_no_address_means_n
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
     let dir = tempfile::tempdir().unwrap();
-    match Server::start(config(&dir, &address)).await {
+    match Server::start(config(&dir, &address), false, std::future::pending()).await {
         Err(error @ ServerError::HttpListener { .. }) => {
             assert!(error.to_string().contains(&format!("http.listener = {address}")), "{error}");
         }
@@ -188,7 +188,7 @@ async fn a_taken_port_is_an_error_that_names_the_property_and_no_address_means_n
         Ok(_) => panic!("it started"),
     }
     let dir = tempfile::tempdir().unwrap();
-    let server = Server::start(config(&dir, "")).await.unwrap();
+    let server = Server::start(config(&dir, ""), false, std::future::pending()).await.unwrap();
     assert_eq!(server.http_address(), None);
     server.stop().await.unwrap();
 }

@@ -239,7 +239,7 @@ fn more_partitions_than_may_be_are_no_reason_to_start_beyond_the_plan() {
     );
     let config = BrokerConfig::from_properties(&PropertySet::parse(text.as_bytes()).unwrap()).unwrap().config;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
-    match runtime.block_on(Server::start(config)) {
+    match runtime.block_on(Server::start(config, false, std::future::pending())) {
         Err(error @ ServerError::Limit { property: "max.partitions", count: 10, limit: 9, .. }) => {
             assert!(error.to_string().contains("set max.partitions to 10"), "{error}");
         }

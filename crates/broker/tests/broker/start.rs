@@ -177,8 +177,10 @@ fn partitions_beyond_the_plan_are_refused_at_creation_and_at_startup() {
     );
     let config = BrokerConfig::from_properties(&PropertySet::parse(text.as_bytes()).unwrap()).unwrap().config;
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let error =
-        runtime.block_on(Server::start(config)).err().expect("15 partitions do not fit in a plan for 10");
+    let error = runtime
+        .block_on(Server::start(config, false, std::future::pending()))
+        .err()
+        .expect("15 partitions do not fit in a plan for 10");
     assert!(matches!(error, ServerError::Limit { count: 15, limit: 10, .. }), "{error}");
     assert!(error.to_string().contains("max.partitions"), "{error}");
 }
@@ -188,7 +190,11 @@ fn refused(text: &str) -> String {
     let text = format!("{text}\nnode.id=7\nlisteners=PLAINTEXT://127.0.0.1:0\nhttp.listener=");
     let config = BrokerConfig::from_properties(&PropertySet::parse(text.as_bytes()).unwrap()).unwrap().config;
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    runtime.block_on(Server::start(config)).err().expect("it starts").to_string()
+    runtime
+        .block_on(Server::start(config, false, std::future::pending()))
+        .err()
+        .expect("it starts")
+        .to_string()
 }
 
 #[test]

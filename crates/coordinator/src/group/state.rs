@@ -19,7 +19,7 @@ pub enum GroupState {
 
 impl GroupState {
     /// All states of a classic group.
-    pub const ALL: [GroupState; 5] = [
+    pub(crate) const ALL: [GroupState; 5] = [
         GroupState::Empty,
         GroupState::PreparingRebalance,
         GroupState::CompletingRebalance,

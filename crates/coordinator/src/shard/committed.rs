@@ -119,7 +119,9 @@ mod tests {
         assert_eq!(all(&shard), [Some((Some(1), false)), None, None]);
         shard.replication_stalled();
         assert_eq!(all(&shard), [Some((Some(1), false)), Some((Some(2), true)), None]);
-        assert!(shard.is_consistent() && shard.list_groups(&[], &[]).unwrap().len() == 2);
+        let mut groups = 0;
+        shard.visit_groups(&crate::GroupFilter::new(&[], &[]), |_| groups += 1).unwrap();
+        assert!(shard.is_consistent() && groups == 2);
         assert!(shard.end_transaction(crate::Token(0), 1, true).appends.is_empty());
 
         replay(&mut shard, "busy", 3);

@@ -29,40 +29,6 @@ pub struct ListedGroup {
     pub group_type: &'static str,
 }
 
-/// A group in DescribeGroups.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DescribedGroup {
-    /// The error for an unknown group from v6 on; its text is the response's error message.
-    pub error: Option<GroupError>,
-    /// The id of the described group.
-    pub group_id: Arc<str>,
-    /// The group's state, which is `Dead` for an unknown group.
-    pub state: GroupState,
-    /// The group's protocol type; empty if it has none.
-    pub protocol_type: Arc<str>,
-    /// The name of the protocol that the group has chosen, or empty unless the group is stable.
-    pub protocol: Arc<str>,
-    /// The group's members.
-    pub members: Vec<DescribedMember>,
-}
-
-/// A member in DescribeGroups.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DescribedMember {
-    /// The id that the coordinator assigned to the member.
-    pub member_id: Arc<str>,
-    /// `group.instance.id`.
-    pub group_instance_id: Option<Arc<str>>,
-    /// `client.id`.
-    pub client_id: Arc<str>,
-    /// The address from which the member's client connected.
-    pub client_host: Arc<str>,
-    /// The member's metadata for the group's chosen protocol. It is empty unless the group is stable.
-    pub metadata: Arc<[u8]>,
-    /// The member's assignment, as the leader encoded it.
-    pub assignment: Arc<[u8]>,
-}
-
 /// A borrowed view of a group for DescribeGroups.
 #[derive(Debug, Clone, Copy)]
 pub struct GroupView<'a> {
@@ -72,7 +38,7 @@ pub struct GroupView<'a> {
     is_consumer_group: bool,
 }
 
-/// A member of a [`GroupView`]; the fields are those of [`DescribedMember`].
+/// A member of a [`GroupView`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemberView<'a> {
     pub member_id: &'a Arc<str>,
@@ -250,14 +216,6 @@ impl Shard {
         Ok(OffsetsView { group: self.groups.get(group_id).map(|group| &**group) })
     }
 
-    /// Lists the classic groups whose state and type match the filters, ignoring case. An empty filter
-    /// matches everything.
-    pub fn list_groups(&self, states: &[String], types: &[String]) -> Result<Vec<ListedGroup>, GroupError> {
-        let mut groups = Vec::new();
-        self.visit_groups(&GroupFilter::new(states, types), |group| groups.push(group))?;
-        Ok(groups)
-    }
-
     /// Like [`Shard::list_groups`], but visits the groups one by one without building a list.
     pub fn visit_groups(
         &self,
@@ -318,27 +276,6 @@ impl Shard {
             group: group.filter(|_| !is_consumer_group),
             api_version,
             is_consumer_group,
-        })
-    }
-
-    /// Like [`Shard::view_group`], but returns an owned copy.
-    pub fn describe_group(&self, group_id: &str, api_version: i16) -> Result<DescribedGroup, GroupError> {
-        let view = self.view_group(group_id, api_version)?;
-        let members = view.members().map(|member| DescribedMember {
-            member_id: Arc::clone(member.member_id),
-            group_instance_id: member.group_instance_id.cloned(),
-            client_id: Arc::clone(member.client_id),
-            client_host: Arc::clone(member.client_host),
-            metadata: Arc::from(member.metadata),
-            assignment: Arc::from(member.assignment),
-        });
-        Ok(DescribedGroup {
-            error: view.error(),
-            group_id: Arc::from(view.group_id()),
-            state: view.state(),
-            protocol_type: Arc::from(view.protocol_type()),
-            protocol: Arc::from(view.protocol()),
-            members: members.collect(),
         })
     }
 

@@ -42,9 +42,7 @@ use std::sync::Arc;
 use weir_protocol::messages::group_records::GroupMetadataValue;
 use weir_protocol::wire::Uuid;
 
-pub use self::inspect::{
-    DescribedGroup, DescribedMember, GroupFilter, GroupView, ListedGroup, MemberView, OffsetsView, ShardStats,
-};
+pub use self::inspect::{GroupFilter, GroupView, ListedGroup, MemberView, OffsetsView, ShardStats};
 
 use self::absence::{Absences, UNKNOWN_MEMBERS_BYTES};
 use self::append::{AppendQueue, FollowUp, Op, PendingAppend, with_error};

@@ -21,7 +21,7 @@ impl Kind {
 
 impl<'a> TypedGroupView<'a> {
     /// All possible combinations of [`Self::group_type`] and [`Self::state`].
-    pub const TYPES_AND_STATES: &'static [(&'static str, &'static str)] = &[
+    pub(crate) const TYPES_AND_STATES: &'static [(&'static str, &'static str)] = &[
         ("share", "Empty"),
         ("share", "Stable"),
         ("streams", "Empty"),

@@ -361,7 +361,7 @@ impl Broker {
     }
 
     pub(crate) fn state(&self, group: &str) -> &'static str {
-        self.shard.describe_group(group, 5).expect("served").state.as_str()
+        self.shard.view_group(group, 5).expect("served").state().as_str()
     }
 
     /// Creates a stable group of `count` dynamic members. The first is the leader, and each member's assignment is its own

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use weir_coordinator::{Replayed, Shard, visit_subscription_topics};
 
+use crate::copies::Copies;
 use crate::segment;
 
 const SEGMENT: &[u8] = include_bytes!("../fixtures/kafka-4.4.0/00000000000000000000.log");

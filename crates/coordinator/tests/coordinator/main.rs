@@ -1,6 +1,7 @@
 //! The coordinators through their public interface. `tests/memory.rs` is separate, because it counts the process's allocations.
 
 mod consumer_groups;
+mod copies;
 mod fuzz_corpus;
 mod harness;
 mod jvm;

@@ -6,6 +6,7 @@ use weir_coordinator::{
     OffsetCommitPartition, OffsetCommitTopic, Reply, Shard, SyncGroup, Token, Unavailable,
 };
 
+use crate::copies::Copies;
 use crate::harness::{Broker, config, subscription};
 
 const MINUTE_MS: i64 = 60_000;

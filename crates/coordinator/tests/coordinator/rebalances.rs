@@ -4,6 +4,7 @@ use weir_coordinator::{
     AppendError, Command, GroupConfig, GroupError, JoinGroup, Limits, Missed, Notice, SyncGroup, Unavailable,
 };
 
+use crate::copies::Copies;
 use crate::harness::{Broker, config, subscription};
 
 #[test]

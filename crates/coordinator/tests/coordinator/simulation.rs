@@ -13,6 +13,7 @@ use weir_coordinator::{
 };
 use weir_testkit::Rng;
 
+use crate::copies::Copies;
 use crate::harness::{Broker, config, subscription};
 
 const SESSION_MS: i32 = 6_000;

@@ -37,9 +37,7 @@ impl ConsumerEnvironment for Cluster {
     }
 
     fn streams_settings(&self, _: &str) -> StreamsSettings {
-        let mut settings = StreamsSettings::default();
-        settings.standby_replicas = self.standby_replicas;
-        settings
+        StreamsSettings { standby_replicas: self.standby_replicas, ..StreamsSettings::default() }
     }
 }
 

@@ -52,9 +52,7 @@ impl ConsumerEnvironment for Cluster {
     }
 
     fn streams_settings(&self, _: &str) -> StreamsSettings {
-        let mut settings = StreamsSettings::default();
-        settings.standby_replicas = 1;
-        settings
+        StreamsSettings { standby_replicas: 1, ..StreamsSettings::default() }
     }
 }
 

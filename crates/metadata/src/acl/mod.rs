@@ -13,7 +13,7 @@ pub use host::host_address;
 pub use index::{AclIndex, Requester, Verdict};
 
 /// The only value of `authorizer.class.name` that is supported.
-pub const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+pub(crate) const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 /// The name of the one cluster resource.
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 

@@ -2,9 +2,9 @@
 //! producer id blocks.
 
 use weir_protocol::messages::{
-    AllocateProducerIdsRequest, AllocateProducerIdsResponse, BrokerEndpoint, BrokerFeature,
-    BrokerRegistrationChangeRecord, ErrorCode, PartitionChangeRecord, ProducerIdsRecord,
-    RegisterBrokerRecord, UnregisterBrokerRecord, UnregisterBrokerRequest, UnregisterBrokerResponse,
+    BrokerEndpoint, BrokerFeature, BrokerRegistrationChangeRecord, ErrorCode, PartitionChangeRecord,
+    ProducerIdsRecord, RegisterBrokerRecord, UnregisterBrokerRecord, UnregisterBrokerRequest,
+    UnregisterBrokerResponse,
 };
 use weir_protocol::wire::{UnknownTags, Uuid};
 
@@ -14,7 +14,7 @@ use crate::properties::Listener;
 use crate::record_frame::{MetadataRecord, VersionedRecord};
 
 /// Producer ids in a block, as in Kafka.
-pub const PRODUCER_ID_BLOCK_SIZE: i32 = 1000;
+pub(crate) const PRODUCER_ID_BLOCK_SIZE: i32 = 1000;
 
 /// The data with which a broker registers at startup.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -247,27 +247,6 @@ impl Controller<'_> {
             ProducerIdsRecord { broker_id, broker_epoch, next_producer_id, unknown_tags: UnknownTags::NONE };
         let block = ProducerIdBlock { first_id, size: PRODUCER_ID_BLOCK_SIZE };
         Ok(ControllerResult::atomic(vec![self.at_level(record)], block))
-    }
-
-    /// Handles an AllocateProducerIds request.
-    pub fn allocate_producer_ids_request(
-        &self,
-        request: &AllocateProducerIdsRequest,
-    ) -> ControllerResult<AllocateProducerIdsResponse> {
-        match self.allocate_producer_ids(request.broker_id, request.broker_epoch) {
-            Ok(result) => ControllerResult::atomic(
-                result.records,
-                AllocateProducerIdsResponse {
-                    producer_id_start: result.reply.first_id,
-                    producer_id_len: result.reply.size,
-                    ..Default::default()
-                },
-            ),
-            Err(error) => ControllerResult::without_records(AllocateProducerIdsResponse {
-                error_code: error.code,
-                ..Default::default()
-            }),
-        }
     }
 
     fn check_epoch(&self, broker_id: i32, broker_epoch: i64) -> Result<(), ApiError> {

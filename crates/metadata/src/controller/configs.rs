@@ -87,7 +87,7 @@ pub fn check_config_resources(
 ///
 /// # Errors
 /// INVALID_REQUEST.
-pub fn check_config_entries<'a>(
+pub(crate) fn check_config_entries<'a>(
     entries: impl Iterator<Item = (&'a str, Option<ConfigOp>, Option<&'a str>)>,
 ) -> Result<(), ApiError> {
     let (mut names, mut nulls) = (BTreeSet::new(), Vec::new());
@@ -119,31 +119,7 @@ fn operations(resource: &ChangedResource) -> Result<Vec<Operation<'_>>, ApiError
 }
 
 impl Controller<'_> {
-    /// Handles IncrementalAlterConfigs. Each resource is handled separately, and gets all of its operations
-    /// or none.
-    pub fn incremental_alter_configs(
-        &self,
-        request: &IncrementalAlterConfigsRequest,
-    ) -> ControllerResult<IncrementalAlterConfigsResponse> {
-        self.change_configs(request, ConfigMode::Incremental)
-    }
-
-    /// AlterConfigs: each resource gets exactly the configs named, the others lose their overrides.
-    pub fn alter_configs(&self, request: &AlterConfigsRequest) -> ControllerResult<AlterConfigsResponse> {
-        let ControllerResult { records, reply, is_atomic, limits } =
-            self.change_configs(&to_incremental(request.clone()), ConfigMode::Replace);
-        let responses = reply.responses.into_iter().map(|it| AlterConfigsResourceResponse {
-            error_code: it.error_code,
-            error_message: it.error_message,
-            resource_type: it.resource_type,
-            resource_name: it.resource_name,
-            ..Default::default()
-        });
-        let reply = AlterConfigsResponse { responses: responses.collect(), ..Default::default() };
-        ControllerResult { records, reply, is_atomic, limits }
-    }
-
-    /// Handles either API. The results are in the order of the request.
+    /// Handles IncrementalAlterConfigs and AlterConfigs. Each resource gets all of its operations or none. The results are in the order of the request.
     pub fn change_configs(
         &self,
         request: &IncrementalAlterConfigsRequest,

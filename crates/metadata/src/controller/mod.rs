@@ -26,8 +26,8 @@ pub use acls::DeletedAcls;
 pub use api_error::ApiError;
 pub use batch::MAX_RECORDS_PER_USER_OP;
 pub use bootstrap::{activation_records, bootstrap_records, new_cluster_records};
-pub use brokers::{BrokerRegistration, PRODUCER_ID_BLOCK_SIZE, ProducerIdBlock};
-pub use configs::{ConfigMode, check_config_entries, check_config_resources, to_incremental};
+pub use brokers::{BrokerRegistration, ProducerIdBlock};
+pub use configs::{ConfigMode, check_config_resources, to_incremental};
 pub use features::KRAFT_VERSION;
 pub use features::{
     GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, SUPPORTED_FEATURES, SupportedFeature, TRANSACTION_VERSION,

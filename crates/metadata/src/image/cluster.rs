@@ -48,7 +48,7 @@ impl ClusterImage {
     }
 
     /// Whether a broker is able to lead `partition`: it is active and has the partition's log directory.
-    pub fn serves(&self, id: i32, partition: &Partition) -> bool {
+    pub(crate) fn serves(&self, id: i32, partition: &Partition) -> bool {
         self.is_active(id) && self.has_directory(id, partition)
     }
 

@@ -40,7 +40,7 @@ impl FeaturesImage {
     }
 
     /// The last ZkMigrationStateRecord.
-    pub fn zk_migration_state(&self) -> Option<i8> {
+    pub(crate) fn zk_migration_state(&self) -> Option<i8> {
         self.zk_migration_state
     }
 

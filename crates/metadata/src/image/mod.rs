@@ -117,7 +117,7 @@ impl MetadataImage {
     }
 
     /// Producer id allocation, `None` before the first block.
-    pub fn producer_ids(&self) -> Option<ProducerIds> {
+    pub(crate) fn producer_ids(&self) -> Option<ProducerIds> {
         self.producer_ids
     }
 

@@ -25,7 +25,7 @@ pub mod directory_id {
     pub const LOST: Uuid = Uuid::from_halves(0, 2);
 
     /// Whether an id is reserved. Kafka reserves every id up to 99.
-    pub fn is_reserved(id: Uuid) -> bool {
+    pub(crate) fn is_reserved(id: Uuid) -> bool {
         id.0[..15] == [0; 15] && id.0[15] < 100
     }
 }
@@ -154,7 +154,7 @@ impl Partition {
     }
 
     /// Whether the preferred replica leads.
-    pub fn has_preferred_leader(&self) -> bool {
+    pub(crate) fn has_preferred_leader(&self) -> bool {
         self.replicas.first() == Some(&self.leader)
     }
 
@@ -207,7 +207,7 @@ impl TopicImage {
     }
 
     /// The topic name as a shared string.
-    pub fn shared_name(&self) -> Arc<str> {
+    pub(crate) fn shared_name(&self) -> Arc<str> {
         Arc::clone(&self.name)
     }
 
@@ -317,7 +317,7 @@ impl TopicsImage {
     }
 
     /// A topic whose name differs from `name` only in `.` and `_`.
-    pub fn colliding_with(&self, name: &str) -> Option<&str> {
+    pub(crate) fn colliding_with(&self, name: &str) -> Option<&str> {
         if !has_collision_chars(name) {
             return None;
         }

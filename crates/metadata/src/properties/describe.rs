@@ -157,7 +157,7 @@ pub fn describe_topic(
 
 /// The configs of a topic as CreateTopics reports them. Unlike in DescribeConfigs, a value that only an older
 /// broker property supplies also counts as a source.
-pub fn describe_new_topic(broker: &BrokerConfig, overrides: &ConfigMap) -> Vec<ConfigEntry> {
+pub(crate) fn describe_new_topic(broker: &BrokerConfig, overrides: &ConfigMap) -> Vec<ConfigEntry> {
     topic_entries(broker, overrides, &Describe::default(), |row| {
         let gives = |name: &&&str| broker.value(name).is_some();
         row.broker_names.iter().find(gives).copied()

@@ -440,7 +440,10 @@ const BOUNDED_IN_GROUPS: [(&str, &str); 15] = [
 /// # Errors
 /// An unknown name, an invalid value, a timeout outside the broker's bounds, or a violation of Kafka's other
 /// rules for groups.
-pub fn validate_group_configs(broker: &BrokerConfig, configs: &ConfigMap) -> Result<(), MetadataError> {
+pub(crate) fn validate_group_configs(
+    broker: &BrokerConfig,
+    configs: &ConfigMap,
+) -> Result<(), MetadataError> {
     let mut rows = Vec::with_capacity(configs.len());
     for (name, text) in configs {
         let row = lookup(Scope::Group, name).ok_or_else(|| MetadataError::UnknownConfig {
@@ -529,7 +532,7 @@ const MATCH_NAMES: [&str; 6] = [
 /// # Errors
 /// An unknown name, a number out of its range, or a conflict for what Kafka reports as an invalid config: a
 /// non-numeric value for a number, or a match that is not `name=pattern`.
-pub fn validate_client_metrics_configs(configs: &ConfigMap) -> Result<(), MetadataError> {
+pub(crate) fn validate_client_metrics_configs(configs: &ConfigMap) -> Result<(), MetadataError> {
     for (name, text) in configs {
         let row = lookup(Scope::ClientMetrics, name).ok_or_else(|| MetadataError::UnknownConfig {
             scope: "client metrics",

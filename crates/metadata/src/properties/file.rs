@@ -125,7 +125,7 @@ impl PropertySet {
     }
 
     /// The release whose defaults and validation apply to these settings.
-    pub fn release(&self) -> Release {
+    pub(crate) fn release(&self) -> Release {
         self.release
     }
 
@@ -145,7 +145,7 @@ impl PropertySet {
     }
 
     /// Names that the file gives more than once, with the line of each repetition.
-    pub fn repeated(&self) -> &[(String, usize)] {
+    pub(crate) fn repeated(&self) -> &[(String, usize)] {
         &self.repeated
     }
 }

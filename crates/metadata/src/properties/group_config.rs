@@ -3,28 +3,7 @@
 use super::ConfigMap;
 use super::broker_config::BrokerConfig;
 use super::table::{Property, Scope, lookup};
-use super::value::{FromValue, PropertyType, Value};
-
-/// Group configs in effect, read by name.
-#[derive(Debug, Clone)]
-pub struct GroupConfig {
-    broker: BrokerConfig,
-    overrides: ConfigMap,
-}
-
-impl GroupConfig {
-    /// Creates a group's configuration, in which the group's `overrides` take precedence over the broker's values.
-    pub fn resolve(broker: &BrokerConfig, overrides: &ConfigMap) -> Self {
-        Self { broker: broker.clone(), overrides: overrides.clone() }
-    }
-
-    /// The value of a group config such as `consumer.session.timeout.ms`, or `None` for an unknown name or a
-    /// wrong type.
-    pub fn get<T: FromValue>(&self, name: &str) -> Option<T> {
-        let row = lookup(Scope::Group, name)?;
-        T::from_value(group_value(&self.broker, &self.overrides, row).as_ref())
-    }
-}
+use super::value::{PropertyType, Value};
 
 /// The broker property that gives the default of a group config.
 pub(super) fn broker_property(row: &Property) -> Option<&'static Property> {
@@ -54,14 +33,13 @@ mod tests {
     fn the_broker_gives_the_default_of_a_group() {
         let set = PropertySet::parse(b"group.consumer.session.timeout.ms=50000").unwrap();
         let broker = BrokerConfig::from_properties(&set).unwrap().config;
-        let config = GroupConfig::resolve(&broker, &ConfigMap::new());
-        assert_eq!(config.get::<i32>("consumer.session.timeout.ms"), Some(50_000));
-        assert_eq!(config.get::<String>("share.auto.offset.reset").as_deref(), Some("latest"));
-        let own = ConfigMap::from(vec![("consumer.session.timeout.ms".to_owned(), "46000".to_owned())]);
+        let value = |own: &ConfigMap, name| group_value(&broker, own, lookup(Scope::Group, name).unwrap());
+        assert_eq!(value(&ConfigMap::new(), "consumer.session.timeout.ms"), Some(Value::Int(50_000)));
         assert_eq!(
-            GroupConfig::resolve(&broker, &own).get::<i32>("consumer.session.timeout.ms"),
-            Some(46_000)
+            value(&ConfigMap::new(), "share.auto.offset.reset"),
+            Some(Value::String("latest".to_owned()))
         );
-        assert_eq!(config.get::<i32>("nosuch"), None);
+        let own = ConfigMap::from(vec![("consumer.session.timeout.ms".to_owned(), "46000".to_owned())]);
+        assert_eq!(value(&own, "consumer.session.timeout.ms"), Some(Value::Int(46_000)));
     }
 }

@@ -51,17 +51,15 @@ mod value;
 pub use authentication::is_authentication_property;
 pub use broker_config::{BrokerConfig, Ceilings};
 pub use consumer_groups::assignor_name;
+pub(crate) use describe::describe_new_topic;
 pub use describe::{
     ConfigEntry, ConfigSource, ConfigSynonym, Describe, describe_broker, describe_broker_defaults,
-    describe_group, describe_new_topic, describe_topic,
+    describe_group, describe_topic,
 };
 pub(crate) use dynamic::validate_broker_change;
-pub use dynamic::{
-    ConfigOp, apply_config_op, validate_broker_configs, validate_client_metrics_configs,
-    validate_group_configs,
-};
+pub use dynamic::{ConfigOp, apply_config_op, validate_broker_configs};
+pub(crate) use dynamic::{validate_client_metrics_configs, validate_group_configs};
 pub use file::{Origin, PropertySet, Setting};
-pub use group_config::GroupConfig;
 pub use keys::Key;
 pub use listeners::{Listener, Listeners, SecurityProtocol};
 pub use load::{Loaded, StartErrors};
@@ -75,8 +73,9 @@ pub use secrets::{Reference, references};
 pub use suggest::{meant, nearest};
 pub use table::{Change, Handling, Importance, Property, Scope, lookup, properties};
 pub(crate) use topic_check::validate_topic_change;
-pub use topic_check::validate_topic_configs;
-pub use topic_config::{CompressionType, TimestampType, TopicConfig, canonical_topic_value};
+pub(crate) use topic_check::validate_topic_configs;
+pub(crate) use topic_config::canonical_topic_value;
+pub use topic_config::{CompressionType, TimestampType, TopicConfig};
 pub use value::{FromValue, PropertyType, Range, Value};
 
 /// Overrides of one config resource by name, as they stand in the metadata log.

@@ -12,7 +12,10 @@ use crate::MetadataError;
 ///
 /// # Errors
 /// The first unknown name, wrong value or conflict, in Kafka's words.
-pub fn validate_topic_configs(broker: &BrokerConfig, configs: &ConfigMap) -> Result<(), MetadataError> {
+pub(crate) fn validate_topic_configs(
+    broker: &BrokerConfig,
+    configs: &ConfigMap,
+) -> Result<(), MetadataError> {
     validate(broker, configs, configs, |_| true)
 }
 

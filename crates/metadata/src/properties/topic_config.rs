@@ -119,11 +119,6 @@ impl TopicConfig {
             Some(format!("{error}; {outcome}"))
         })
     }
-
-    /// In-sync replicas that acks=all needs for a partition of `replicas` replicas.
-    pub fn effective_min_insync_replicas(&self, replicas: usize) -> usize {
-        usize::try_from(self.min_insync_replicas).unwrap_or(0).min(replicas)
-    }
 }
 
 pub(super) struct Resolver<'a> {
@@ -211,7 +206,7 @@ impl BrokerConfig {
 }
 
 /// The value to record for a topic config: a size with a unit becomes the number that Kafka can read.
-pub fn canonical_topic_value(name: &str, text: &str) -> String {
+pub(crate) fn canonical_topic_value(name: &str, text: &str) -> String {
     canonical_value(Scope::Topic, name, text)
 }
 
@@ -319,7 +314,6 @@ mod tests {
         assert_eq!(resolved.retention_ms, 79);
         assert_eq!(resolved.compression_type, CompressionType::Zstd(5));
         assert_eq!(resolved.segment_bytes, 100);
-        assert_eq!(resolved.effective_min_insync_replicas(1), 1);
     }
 
     #[test]

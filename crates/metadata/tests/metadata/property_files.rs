@@ -83,7 +83,6 @@ fn a_production_file_for_three_nodes_starts_one_with_warnings() {
     }
     let config = loaded.config;
     assert_eq!(config.default_replication_factor(), 1);
-    assert_eq!(config.topic_defaults().effective_min_insync_replicas(1), 1);
     assert_eq!((config.log_dirs().len(), config.metadata_log_dir().as_str()), (3, "/metadata"));
     let names: Vec<_> = config.listeners().advertised.iter().map(|listener| listener.name.as_str()).collect();
     assert_eq!((names, config.listeners().inter_broker.as_str()), (vec!["INTERNAL", "EXTERNAL"], "INTERNAL"));

@@ -1,6 +1,5 @@
 //! Adds up what all sockets have queued, and tracks whether there is a shortage.
 
-use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -60,9 +59,6 @@ impl SocketBuffers {
         Arc::new(SocketBuffers { limit: self.limit, fixed_bytes, account: Arc::clone(&self.account) })
     }
 
-    /// Has no effect. It remains because earlier releases exported it.
-    pub fn prepare_listener(_listener: &impl AsFd) {}
-
     /// The limit on all socket buffers together, in bytes.
     pub fn limit(&self) -> u64 {
         self.limit
@@ -82,16 +78,6 @@ impl SocketBuffers {
     /// The number of sockets that share the limit.
     pub fn sockets(&self) -> usize {
         self.usage().all.queues as usize / 2
-    }
-
-    /// Returns `None`. It remains because earlier releases exported it.
-    pub fn missing_sysctls(&self, _for_many: bool) -> Option<String> {
-        None
-    }
-
-    /// The bytes that must be freed, because busy connections have too little to share.
-    pub fn take_shortage(&self) -> u64 {
-        self.usage().missing_bytes()
     }
 
     /// The queued bytes at which a shortage begins.

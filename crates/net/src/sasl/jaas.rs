@@ -36,12 +36,12 @@ impl Module {
     }
 
     /// The value of this JAAS module's option `name`, if it is set.
-    pub fn option(&self, name: &str) -> Option<&str> {
+    pub(crate) fn option(&self, name: &str) -> Option<&str> {
         self.options.get(name).map(Secret::expose)
     }
 
     /// Whether an option is `true`.
-    pub fn is_set(&self, name: &str) -> bool {
+    pub(crate) fn is_set(&self, name: &str) -> bool {
         self.option(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
@@ -67,7 +67,7 @@ pub fn parse_module(text: &str) -> Result<Module, SyntaxError> {
 }
 
 /// Parses the text of a JAAS file. Input is untrusted.
-pub fn parse_sections(text: &str) -> Result<Sections, SyntaxError> {
+pub(crate) fn parse_sections(text: &str) -> Result<Sections, SyntaxError> {
     let mut parser = Parser { text, rest: text };
     let mut sections = Sections::new();
     while !parser.is_at_end()? {

@@ -171,21 +171,3 @@ pub fn check_class(class: &str) -> Result<(), ConfigError> {
         _ => Err(ConfigError::UnsupportedClass(class.to_owned())),
     }
 }
-
-/// The value of `-Dname=value` among JVM options, such as those of `KAFKA_OPTS`. The last one counts.
-pub fn system_property<'a>(options: &'a str, name: &str) -> Option<&'a str> {
-    (options.split_whitespace().rev())
-        .find_map(|option| option.strip_prefix("-D")?.strip_prefix(name)?.strip_prefix('='))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_last_system_property_of_a_name_counts() {
-        let options = "-Xmx1g -Da.b=1 -Da.b.c=2  -Da.b=/etc/x";
-        assert_eq!(system_property(options, "a.b"), Some("/etc/x"));
-        assert_eq!(system_property(options, "a"), None);
-    }
-}

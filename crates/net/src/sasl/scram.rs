@@ -125,7 +125,7 @@ pub struct Server {
 impl Server {
     /// Responds to a client's first message. An unknown user's salt is derived from `decoy_key`, so that it is the same in
     /// every attempt. Input is untrusted.
-    pub fn start(
+    pub(crate) fn start(
         hash: Hash,
         message: &[u8],
         server_nonce: &str,

@@ -32,5 +32,5 @@ pub use certificate::Certificate;
 pub use config::{ClientTls, ServerTls};
 pub use error::{TlsConfigError, TlsError};
 pub(crate) use session::Session;
-pub use session::{SESSION_BYTES, TLS_WINDOW_BYTES, TlsMemory};
+pub use session::{TLS_WINDOW_BYTES, TlsMemory};
 pub use settings::TlsSettings;

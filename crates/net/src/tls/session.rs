@@ -22,7 +22,7 @@ use super::windows::Windows;
 use crate::transport::Transport;
 
 /// The memory of an idle session: rustls's state and keys. The peer's certificates are charged in addition.
-pub const SESSION_BYTES: u64 = 5 * 1024;
+pub(crate) const SESSION_BYTES: u64 = 5 * 1024;
 /// The memory of one incoming record, in up to two allocations.
 const INCOMING_BYTES: u64 = 24 * 1024;
 /// The most plaintext bytes that are encrypted for one write to the socket.

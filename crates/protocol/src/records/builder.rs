@@ -61,13 +61,6 @@ impl BatchBuilder {
         self
     }
 
-    /// Marks the batch as a control batch. All its records must be control records.
-    #[must_use]
-    pub fn control(mut self) -> Self {
-        self.header.set_control(true);
-        self
-    }
-
     /// Sets the timestamp type to LogAppendTime, with `now_ms` as the append time.
     #[must_use]
     pub fn log_append_time(mut self, now_ms: i64) -> Self {

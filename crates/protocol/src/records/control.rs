@@ -24,12 +24,12 @@ pub enum ControlRecordType {
 }
 
 /// Size of a control record's key, in bytes.
-pub const CONTROL_KEY_SIZE_BYTES: usize = 4;
+pub(crate) const CONTROL_KEY_SIZE_BYTES: usize = 4;
 
 impl ControlRecordType {
     /// The number that identifies this control record type in a record's key.
     #[must_use]
-    pub fn id(self) -> i16 {
+    pub(crate) fn id(self) -> i16 {
         match self {
             Self::Abort => 0,
             Self::Commit => 1,
@@ -44,7 +44,7 @@ impl ControlRecordType {
 
     /// The control record type that a numeric id stands for.
     #[must_use]
-    pub fn from_id(id: i16) -> Self {
+    pub(crate) fn from_id(id: i16) -> Self {
         match id {
             0 => Self::Abort,
             1 => Self::Commit,
@@ -78,7 +78,7 @@ impl ControlRecordType {
 
     /// Encodes the control record's key, in version 0.
     #[must_use]
-    pub fn key(self) -> [u8; CONTROL_KEY_SIZE_BYTES] {
+    pub(crate) fn key(self) -> [u8; CONTROL_KEY_SIZE_BYTES] {
         let [high, low] = self.id().to_be_bytes();
         [0, 0, high, low]
     }

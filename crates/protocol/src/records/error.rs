@@ -221,12 +221,6 @@ impl BatchError {
             Self::Compress { .. } | Self::Read { .. } => BatchErrorKind::Internal,
         }
     }
-
-    /// Whether the same operation may succeed when it is tried again: only bytes corrupted in transit may.
-    #[must_use]
-    pub fn is_retriable(&self) -> bool {
-        matches!(self.kind(), BatchErrorKind::Corrupt)
-    }
 }
 
 /// What is wrong with the bytes of one record.
@@ -352,7 +346,7 @@ pub enum RefusedBecause {
 impl RefusedBecause {
     /// Whether the record was rejected because of its timestamp.
     #[must_use]
-    pub fn is_timestamp(&self) -> bool {
+    pub(crate) fn is_timestamp(&self) -> bool {
         matches!(self, Self::TimestampOutOfRange { .. })
     }
 }

@@ -9,7 +9,7 @@ use super::{
 };
 
 /// The decompression limits used while fuzzing.
-pub const FUZZ_LIMITS: InflateLimits = InflateLimits {
+pub(crate) const FUZZ_LIMITS: InflateLimits = InflateLimits {
     max_inflated_bytes: 4 << 20,
     max_zstd_window_log: 20,
     max_snappy_history_bytes: 256 << 10,

@@ -17,13 +17,13 @@ pub const MAGIC_POSITION: usize = 16;
 /// The timestamp value that means "no timestamp".
 pub const NO_TIMESTAMP: i64 = -1;
 /// The producer id of a batch from a producer that is not idempotent.
-pub const NO_PRODUCER_ID: i64 = -1;
+pub(crate) const NO_PRODUCER_ID: i64 = -1;
 /// The producer epoch of a batch without a producer id.
-pub const NO_PRODUCER_EPOCH: i16 = -1;
+pub(crate) const NO_PRODUCER_EPOCH: i16 = -1;
 /// The value of the base sequence field in a batch without sequence numbers.
-pub const NO_SEQUENCE: i32 = -1;
+pub(crate) const NO_SEQUENCE: i32 = -1;
 /// The partition leader epoch of a batch that no leader has stamped.
-pub const NO_LEADER_EPOCH: i32 = -1;
+pub(crate) const NO_LEADER_EPOCH: i32 = -1;
 
 /// The number of bytes of a batch header that the CRC covers.
 pub(super) const CRC_COVERED_HEADER_BYTES: usize = 40;
@@ -32,7 +32,7 @@ pub const CRC_COVERED_START: usize = HEADER_SIZE_BYTES - CRC_COVERED_HEADER_BYTE
 /// Smallest legal value of `batch_length`: a header and no record.
 pub const MIN_BATCH_LENGTH: i32 = (HEADER_SIZE_BYTES - LOG_OVERHEAD_BYTES) as i32;
 /// Largest legal value of `batch_length`: the total size must fit an `i32`, as in Kafka.
-pub const MAX_BATCH_LENGTH: i32 = i32::MAX - LOG_OVERHEAD_BYTES as i32;
+pub(crate) const MAX_BATCH_LENGTH: i32 = i32::MAX - LOG_OVERHEAD_BYTES as i32;
 
 const CODEC_MASK: i16 = 0x07;
 const TIMESTAMP_TYPE_BIT: i16 = 0x08;
@@ -274,7 +274,7 @@ impl BatchHeader {
     }
 
     /// Sets or clears the timestamp type bit; the CRC is not touched.
-    pub fn set_timestamp_type(&mut self, timestamp_type: TimestampType) {
+    pub(crate) fn set_timestamp_type(&mut self, timestamp_type: TimestampType) {
         match timestamp_type {
             TimestampType::CreateTime => self.attributes &= !TIMESTAMP_TYPE_BIT,
             TimestampType::LogAppendTime => self.attributes |= TIMESTAMP_TYPE_BIT,

@@ -51,16 +51,16 @@ mod tests;
 pub use body::{Body, READ_WINDOW_BYTES, ReadAt};
 pub use builder::{BatchBuilder, NewRecord};
 pub use codec::{Codec, Compression, InflateLimits, UnknownCodecName};
-pub use control::{CONTROL_KEY_SIZE_BYTES, ControlRecordType, EndTxnMarker};
+pub use control::{ControlRecordType, EndTxnMarker};
 pub use crc::{Crc32c, crc_of};
 pub use cursor::{Header, Headers, RecordCursor, RecordView};
 pub use deflate::compressor_memory_bytes;
 pub use error::{BatchError, BatchErrorKind, Field, RecordError, RecordFault, RefusedBecause};
 pub use fetched::{FetchedBatchError, check_fetched_batch};
+pub(crate) use header::NO_SEQUENCE;
 pub use header::{
     BatchHeader, CRC_COVERED_START, HEADER_SIZE_BYTES, LOG_OVERHEAD_BYTES, MAGIC_POSITION, MAGIC_V2,
-    MAX_BATCH_LENGTH, MIN_BATCH_LENGTH, NO_LEADER_EPOCH, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE,
-    NO_TIMESTAMP, TimestampType, increment_sequence,
+    MIN_BATCH_LENGTH, NO_TIMESTAMP, TimestampType, increment_sequence,
 };
 pub use in_place::InPlaceCompressor;
 pub use inflate::{Decompressor, max_working_memory_bytes, working_memory_bytes};
@@ -69,6 +69,4 @@ pub use recompress::{Rewrite, recompress};
 pub use scratch::Scratch;
 pub use span::RecordSpan;
 pub use truncate::Truncated;
-pub use validate::{
-    BatchSummary, BatchValidator, MAX_RECORD_ERRORS, Origin, SHORT_INFLATED_BYTES, ValidateOptions, validate,
-};
+pub use validate::{BatchSummary, BatchValidator, Origin, ValidateOptions, validate};

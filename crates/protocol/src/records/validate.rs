@@ -15,7 +15,7 @@ use super::walk::{RecordMeta, Visitor, Walk};
 use super::{BatchError, Body, Codec, InflateLimits, RecordError, RefusedBecause};
 
 /// How many refused records of one batch are listed; all are counted.
-pub const MAX_RECORD_ERRORS: usize = 16;
+pub(crate) const MAX_RECORD_ERRORS: usize = 16;
 
 /// The origin of a record batch, which decides the rules that it is validated against.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -110,7 +110,7 @@ pub fn validate(
 }
 
 /// The bytes of records that can be decompressed and validated within a few milliseconds, however small the records are.
-pub const SHORT_INFLATED_BYTES: u64 = 4 << 20;
+pub(crate) const SHORT_INFLATED_BYTES: u64 = 4 << 20;
 
 /// Validates one record batch incrementally, as the bytes of its body arrive.
 #[derive(Debug, Clone)]
@@ -173,17 +173,15 @@ impl BatchValidator {
         }
     }
 
-    /// Whether the bytes received so far already show that the batch is invalid or was corrupted in transit.
-    #[must_use]
-    pub fn has_failed(&self) -> bool {
-        self.failed.is_some()
-    }
-
     /// Ends the validation. `body` is read only if it is compressed; it must hold the bytes given to `update`.
     ///
     /// # Errors
     /// As [`validate`].
-    pub fn finish(self, body: &[IoSlice<'_>], scratch: &mut Scratch) -> Result<BatchSummary, BatchError> {
+    pub(crate) fn finish(
+        self,
+        body: &[IoSlice<'_>],
+        scratch: &mut Scratch,
+    ) -> Result<BatchSummary, BatchError> {
         self.finish_with(body, scratch, |rest| rest())
     }
 

@@ -122,13 +122,6 @@ impl DecodeError {
             Err(Self::UnsupportedVersion { message, version, min, max })
         }
     }
-
-    /// Whether decoding the same bytes again can succeed. That is so only if the decode budget was exceeded and the retry
-    /// has a larger one.
-    #[must_use]
-    pub fn is_retriable(&self) -> bool {
-        matches!(self, Self::OverBudget { .. })
-    }
 }
 
 /// Why a value cannot be written at a version. Always a mistake of the caller, never of a peer; Kafka's classes
@@ -186,11 +179,5 @@ impl EncodeError {
         } else {
             Err(Self::UnsupportedVersion { message, version, min, max })
         }
-    }
-
-    /// Whether a retry can succeed: always false, because encoding the same value again fails in the same way.
-    #[must_use]
-    pub fn is_retriable(&self) -> bool {
-        false
     }
 }

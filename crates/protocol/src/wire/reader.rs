@@ -77,7 +77,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// [`DecodeError::OverBudget`]; nothing is spent then.
-    pub fn charge(&mut self, bytes: usize) -> Result<(), DecodeError> {
+    pub(crate) fn charge(&mut self, bytes: usize) -> Result<(), DecodeError> {
         let needed = self.charged.saturating_add(bytes);
         if needed > self.limit {
             return Err(DecodeError::OverBudget { needed, limit: self.limit });
@@ -148,7 +148,7 @@ impl Reader<'_> {
     ///
     /// # Errors
     /// [`DecodeError::Truncated`].
-    pub fn bool(&mut self) -> Result<bool, DecodeError> {
+    pub(crate) fn bool(&mut self) -> Result<bool, DecodeError> {
         Ok(self.u8()? != 0)
     }
 
@@ -191,7 +191,7 @@ impl Reader<'_> {
     ///
     /// # Errors
     /// As [`Reader::uvarint`].
-    pub fn uvarlong(&mut self) -> Result<u64, DecodeError> {
+    pub(crate) fn uvarlong(&mut self) -> Result<u64, DecodeError> {
         self.varint_bits(64)
     }
 
@@ -302,7 +302,7 @@ impl Reader<'_> {
     ///
     /// # Errors
     /// [`DecodeError::UnexpectedNull`], [`DecodeError::OverBudget`], those of [`Reader::array_len`] and of `decode`.
-    pub fn nullable_array<T>(
+    pub(crate) fn nullable_array<T>(
         &mut self,
         flexible: bool,
         nullable: bool,
@@ -347,7 +347,11 @@ impl Reader<'_> {
     ///
     /// # Errors
     /// [`DecodeError::UnexpectedNull`], [`DecodeError::OverBudget`], [`DecodeError::Truncated`] and those of the length.
-    pub fn nullable_bytes(&mut self, flexible: bool, nullable: bool) -> Result<Option<Vec<u8>>, DecodeError> {
+    pub(crate) fn nullable_bytes(
+        &mut self,
+        flexible: bool,
+        nullable: bool,
+    ) -> Result<Option<Vec<u8>>, DecodeError> {
         let at = self.pos;
         match self.length32(flexible)? {
             Some(length) => Ok(Some(self.owned_bytes(length)?)),
@@ -360,7 +364,7 @@ impl Reader<'_> {
     ///
     /// # Errors
     /// As [`Reader::nullable_bytes`].
-    pub fn bytes(&mut self, flexible: bool) -> Result<Vec<u8>, DecodeError> {
+    pub(crate) fn bytes(&mut self, flexible: bool) -> Result<Vec<u8>, DecodeError> {
         Ok(self.nullable_bytes(flexible, false)?.unwrap_or_default())
     }
 
@@ -368,7 +372,11 @@ impl Reader<'_> {
     ///
     /// # Errors
     /// [`DecodeError::UnexpectedNull`], [`DecodeError::OverBudget`], [`DecodeError::Truncated`] and those of the length.
-    pub fn nullable_string(&mut self, flexible: bool, nullable: bool) -> Result<Option<String>, DecodeError> {
+    pub(crate) fn nullable_string(
+        &mut self,
+        flexible: bool,
+        nullable: bool,
+    ) -> Result<Option<String>, DecodeError> {
         let at = self.pos;
         let Some(length) = self.length16(flexible)? else {
             return if nullable { Ok(None) } else { Err(DecodeError::UnexpectedNull { at }) };
@@ -409,7 +417,7 @@ impl Reader<'_> {
     ///
     /// # Errors
     /// [`DecodeError::UnexpectedNull`] if it is null and `nullable` is false; [`DecodeError::Truncated`].
-    pub fn struct_is_present(&mut self, nullable: bool) -> Result<bool, DecodeError> {
+    pub(crate) fn struct_is_present(&mut self, nullable: bool) -> Result<bool, DecodeError> {
         let at = self.pos;
         let present = self.i8()? >= 0;
         if present || nullable { Ok(present) } else { Err(DecodeError::UnexpectedNull { at }) }
@@ -420,7 +428,7 @@ impl Reader<'_> {
     ///
     /// # Errors
     /// Those of [`Reader::uvarint`].
-    pub fn tagged_struct_is_present(&mut self) -> Result<bool, DecodeError> {
+    pub(crate) fn tagged_struct_is_present(&mut self) -> Result<bool, DecodeError> {
         Ok(self.uvarint()? != 0)
     }
 }

@@ -69,7 +69,7 @@ pub fn put_uvarint(w: &mut dyn Sink, value: u32) {
 }
 
 /// Writes an unsigned varint of 1 to 10 bytes.
-pub fn put_uvarlong(w: &mut dyn Sink, mut value: u64) {
+pub(crate) fn put_uvarlong(w: &mut dyn Sink, mut value: u64) {
     let mut bytes = [0u8; 10];
     let mut len = 0;
     for byte in &mut bytes {
@@ -82,12 +82,6 @@ pub fn put_uvarlong(w: &mut dyn Sink, mut value: u64) {
         *byte |= 0x80;
     }
     w.put(&bytes[..len]);
-}
-
-/// Bytes that [`put_uvarint`] writes for `value`.
-#[must_use]
-pub fn uvarint_len(value: u32) -> usize {
-    (38 - (value | 1).leading_zeros() as usize) / 7
 }
 
 /// Writes a zigzag varint of 1 to 5 bytes, as in record batches.
@@ -168,7 +162,11 @@ pub fn put_bytes(w: &mut dyn Sink, flexible: bool, value: &[u8]) -> Result<(), E
 ///
 /// # Errors
 /// More than 2^31-2 bytes.
-pub fn put_nullable_bytes(w: &mut dyn Sink, flexible: bool, value: Option<&[u8]>) -> Result<(), EncodeError> {
+pub(crate) fn put_nullable_bytes(
+    w: &mut dyn Sink,
+    flexible: bool,
+    value: Option<&[u8]>,
+) -> Result<(), EncodeError> {
     put_bytes_len(w, flexible, value.map(<[u8]>::len))?;
     if let Some(value) = value {
         w.put(value);
@@ -180,7 +178,7 @@ pub fn put_nullable_bytes(w: &mut dyn Sink, flexible: bool, value: Option<&[u8]>
 ///
 /// # Errors
 /// [`EncodeError::FieldNotInVersion`] when `is_default` is false.
-pub fn check_default(is_default: bool, field: &'static str, version: i16) -> Result<(), EncodeError> {
+pub(crate) fn check_default(is_default: bool, field: &'static str, version: i16) -> Result<(), EncodeError> {
     if is_default { Ok(()) } else { Err(EncodeError::FieldNotInVersion { field, version }) }
 }
 
@@ -188,6 +186,6 @@ pub fn check_default(is_default: bool, field: &'static str, version: i16) -> Res
 ///
 /// # Errors
 /// [`EncodeError::NullNotAllowed`] when `is_allowed` is false.
-pub fn check_nullable(is_allowed: bool, field: &'static str, version: i16) -> Result<(), EncodeError> {
+pub(crate) fn check_nullable(is_allowed: bool, field: &'static str, version: i16) -> Result<(), EncodeError> {
     if is_allowed { Ok(()) } else { Err(EncodeError::NullNotAllowed { field, version }) }
 }

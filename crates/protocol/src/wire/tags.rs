@@ -39,7 +39,7 @@ impl UnknownTags {
     ///
     /// # Errors
     /// [`EncodeError::FieldNotInVersion`] if there are any.
-    pub fn check_empty(&self, field: &'static str, version: i16) -> Result<(), EncodeError> {
+    pub(crate) fn check_empty(&self, field: &'static str, version: i16) -> Result<(), EncodeError> {
         super::check_default(self.is_empty(), field, version)
     }
 }
@@ -62,7 +62,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// Tags that repeat or descend, a declared size beyond the frame or different from what `known` read.
-    pub fn tags(
+    pub(crate) fn tags(
         &mut self,
         known: &mut dyn FnMut(&mut Reader<'a>, u32) -> Result<bool, DecodeError>,
     ) -> Result<UnknownTags, DecodeError> {

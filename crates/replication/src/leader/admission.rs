@@ -65,22 +65,9 @@ impl Leader {
     }
 
     /// The in-sync followers whose logs end before `offset`, except those that cannot append or are far behind.
-    pub fn followers_before(&self, offset: i64) -> impl Iterator<Item = &Follower> {
+    pub(crate) fn followers_before(&self, offset: i64) -> impl Iterator<Item = &Follower> {
         let is_awaited = |it: &&Follower| it.is_in_isr && !it.is_stuck && !it.is_far_behind;
         self.followers.iter().filter(is_awaited).filter(move |it| it.log_end < offset)
-    }
-
-    /// [`Leader::admit_with_acks`] for a batch with `acks=all`.
-    ///
-    /// # Errors
-    /// The id of the follower for which the batch must wait.
-    pub fn admit(
-        &mut self,
-        bytes: usize,
-        at: Moment,
-        is_fetching: impl Fn(&Follower) -> bool,
-    ) -> Result<(), i32> {
-        self.admit_with_acks(bytes, true, at, is_fetching)
     }
 
     /// Admits a batch of `bytes` if it may be appended now. Only a follower for which `can_catch_up` holds can delay it, because
@@ -88,7 +75,7 @@ impl Leader {
     ///
     /// # Errors
     /// The id of the follower for which the batch must wait.
-    pub fn admit_with_acks(
+    pub fn admit(
         &mut self,
         bytes: usize,
         is_acks_all: bool,
@@ -170,7 +157,7 @@ mod tests {
 
     fn fetch(leader: &mut Leader, fetch_offset: i64, at: Moment) {
         let position = Position { replica_id: 2, broker_epoch: -1, fetch_offset, log_start_offset: 0 };
-        leader.fetched(position, at, || Some(0)).unwrap();
+        leader.fetched(position, at, -1, || Some(0)).unwrap();
     }
 
     /// Runs five minutes in which the follower copies one batch in 10 ms, and `load` batches are offered in that time. Returns
@@ -180,7 +167,8 @@ mod tests {
         for step in 0..30_000 {
             let now_ms = step * 10;
             for _ in 0..load {
-                log_end += i64::from(leader.admit(BATCH_BYTES, at(log_end, now_ms), |_| is_fetching).is_ok());
+                log_end +=
+                    i64::from(leader.admit(BATCH_BYTES, true, at(log_end, now_ms), |_| is_fetching).is_ok());
             }
             fetch(&mut leader, copied, at(log_end, now_ms));
             copied = log_end.min(copied + 1);
@@ -207,15 +195,14 @@ mod tests {
             (Leader::new(1, state, min_isr, 0, 0, 0), 0, vec![0; speeds.len()]);
         for now_ms in (0..12_000).map(|step| step * 10) {
             for _ in 0..4 {
-                let admitted = leader.admit_with_acks(BATCH_BYTES, is_acks_all, at(log_end, now_ms), |it| {
-                    it.id != catching_up
-                });
+                let admitted =
+                    leader.admit(BATCH_BYTES, is_acks_all, at(log_end, now_ms), |it| it.id != catching_up);
                 log_end += i64::from(admitted.is_ok());
             }
             for ((replica_id, offset), speed) in (2..).zip(&mut copied).zip(speeds) {
                 let position =
                     Position { replica_id, broker_epoch: -1, fetch_offset: *offset, log_start_offset: 0 };
-                leader.fetched(position, at(log_end, now_ms), || None).unwrap();
+                leader.fetched(position, at(log_end, now_ms), -1, || None).unwrap();
                 *offset = log_end.min(*offset + speed);
             }
             leader.check_lag(at(log_end, now_ms), |_| None);
@@ -269,7 +256,7 @@ mod tests {
             let copied_before = copied;
             for now_ms in steps.map(|step| step * 10) {
                 for _ in 0..offered {
-                    if leader.admit(BATCH_BYTES, at(log_end, now_ms), |_| true).is_ok() {
+                    if leader.admit(BATCH_BYTES, true, at(log_end, now_ms), |_| true).is_ok() {
                         waits.push(now_ms - std::mem::replace(&mut admitted_ms, now_ms));
                         log_end += 1;
                     }
@@ -290,11 +277,11 @@ mod tests {
     fn little_traffic_is_admitted_until_a_third_of_the_allowed_lag() {
         let mut leader = elected();
         fetch(&mut leader, 0, at(0, 0));
-        let mut admit = |bytes, now_ms| leader.admit(bytes, at(5, now_ms), |_| true).is_ok();
+        let mut admit = |bytes, now_ms| leader.admit(bytes, true, at(5, now_ms), |_| true).is_ok();
         assert!(admit(usize::MAX, 1000) && admit(LATE_BYTES as usize - 2, 1001) && admit(1, 10_000));
         assert!(admit(usize::MAX, 10_000), "small batches do not starve a large one");
         assert!(!admit(0, 10_000));
-        let admits_at = |now_ms| elected().admit(1, at(5, now_ms), |_| true).is_ok();
+        let admits_at = |now_ms| elected().admit(1, true, at(5, now_ms), |_| true).is_ok();
         assert!(admits_at(10_000) && !admits_at(10_001));
     }
 
@@ -314,9 +301,9 @@ mod tests {
         given_up.stop_waiting_for(2);
         for mut leader in [joined_below_min_isr, given_up] {
             fetch(&mut leader, 50, at(100, 15_000));
-            assert_eq!(leader.admit(1, at(100, 15_000), |_| true), Ok(()));
+            assert_eq!(leader.admit(1, true, at(100, 15_000), |_| true), Ok(()));
             fetch(&mut leader, 100, at(120, 16_000));
-            assert_eq!(leader.admit(1, at(120, 26_000), |_| true), Err(2));
+            assert_eq!(leader.admit(1, true, at(120, 26_000), |_| true), Err(2));
         }
     }
 
@@ -346,7 +333,7 @@ mod tests {
         let mut leader = elected();
         let admits_after = |leader: &mut Leader, offset| {
             fetch(leader, offset, at(9, 5000));
-            (0..2).all(|_| leader.admit(usize::MAX, at(9, 5000), |_| true).is_ok())
+            (0..2).all(|_| leader.admit(usize::MAX, true, at(9, 5000), |_| true).is_ok())
         };
         assert!(
             !admits_after(&mut leader, 1) && !admits_after(&mut leader, 1),

@@ -123,11 +123,6 @@ impl Follower {
         self.log_start
     }
 
-    /// The follower's log end offset, or -1 before its first fetch in this leader epoch.
-    pub fn log_end_offset(&self) -> i64 {
-        self.log_end
-    }
-
     /// The time of the follower's last fetch, or `i64::MIN` before its first one in this leader epoch.
     pub fn last_fetch_ms(&self) -> i64 {
         self.last_fetch_ms
@@ -257,22 +252,13 @@ impl Leader {
 
     /// Records a follower's fetch, and returns whether that led to a [`Leader::proposal`].
     ///
-    /// `active_epoch` gives the follower's broker epoch in the metadata, unless it is fenced or shutting down.
+    /// `active_epoch` gives the follower's broker epoch in the metadata, unless it is fenced or shutting down. A follower joins the
+    /// ISR only once it has applied the leader's `log_start`.
     ///
     /// # Errors
     /// UNKNOWN_LEADER_EPOCH for a broker that is not a replica, which makes it retry until this leader knows of its
     /// assignment; NOT_LEADER_OR_FOLLOWER for a fetch of an earlier incarnation of the follower.
     pub fn fetched(
-        &mut self,
-        position: Position,
-        at: Moment,
-        active_epoch: impl FnOnce() -> Option<i64>,
-    ) -> Result<bool, ErrorCode> {
-        self.fetched_with_log_start(position, at, UNKNOWN, active_epoch)
-    }
-
-    /// As [`Leader::fetched`], but a follower joins the ISR only once it has applied the leader's `log_start`.
-    pub fn fetched_with_log_start(
         &mut self,
         position: Position,
         at: Moment,
@@ -378,7 +364,8 @@ impl Leader {
     }
 
     /// The first offset that is not committed.
-    pub fn high_watermark(&self) -> i64 {
+    #[cfg(test)]
+    pub(crate) fn high_watermark(&self) -> i64 {
         self.high_watermark
     }
 
@@ -404,7 +391,8 @@ impl Leader {
     }
 
     /// All replicas but the leader.
-    pub fn followers(&self) -> &[Follower] {
+    #[cfg(test)]
+    pub(crate) fn followers(&self) -> &[Follower] {
         &self.followers
     }
 

@@ -24,7 +24,7 @@ fn position(replica_id: i32, fetch_offset: i64) -> Position {
 
 /// Simulates a fetch of follower `id` at `offset`, and returns the leader's new high watermark.
 fn fetch(leader: &mut Leader, id: i32, offset: i64, at: Moment) -> i64 {
-    leader.fetched(position(id, offset), at, || Some(BROKER_EPOCH)).unwrap();
+    leader.fetched(position(id, offset), at, -1, || Some(BROKER_EPOCH)).unwrap();
     leader.advance(at.log_end);
     leader.high_watermark()
 }
@@ -50,7 +50,7 @@ fn the_high_watermark_waits_for_a_follower_that_lacks_only_the_log_start() {
     let mut leader = elected(&[1], 1);
     for (log_start_offset, joins) in [(0, false), (7, false), (8, true)] {
         let position = Position { log_start_offset, ..position(2, 10) };
-        assert_eq!(leader.fetched_with_log_start(position, at(10, 1), 8, || Some(BROKER_EPOCH)), Ok(joins));
+        assert_eq!(leader.fetched(position, at(10, 1), 8, || Some(BROKER_EPOCH)), Ok(joins));
         leader.advance(20);
         assert_eq!(leader.high_watermark(), 10);
     }
@@ -102,7 +102,8 @@ fn followers_stay_in_sync_on_an_idle_log_and_one_fetch_behind_a_busy_one() {
 #[test]
 fn a_follower_joins_only_with_all_committed_records_and_its_active_broker_epoch() {
     let mut leader = elected(&[1, 2], 2);
-    let mut proposes = |offset, active| leader.fetched(position(3, offset), at(12, 1), || active).unwrap();
+    let mut proposes =
+        |offset, active| leader.fetched(position(3, offset), at(12, 1), -1, || active).unwrap();
     assert!(!proposes(9, Some(BROKER_EPOCH)), "at the high watermark, but below the start of the epoch");
     assert!(!proposes(10, None), "fenced");
     assert!(!proposes(10, Some(BROKER_EPOCH + 1)), "an earlier incarnation");
@@ -117,10 +118,13 @@ fn a_proposal_keeps_the_broker_epoch_under_which_the_follower_caught_up() {
     let mut leader = elected(&[1], 1);
     fetch(&mut leader, 3, 10, at(10, 1));
     let wiped = Position { broker_epoch: BROKER_EPOCH + 1, ..position(3, 0) };
-    leader.fetched(wiped, at(10, 2), || Some(BROKER_EPOCH + 1)).unwrap();
+    leader.fetched(wiped, at(10, 2), -1, || Some(BROKER_EPOCH + 1)).unwrap();
     assert_eq!(leader.proposal().unwrap().followers, [(3, BROKER_EPOCH)]);
-    assert_eq!(leader.fetched(position(3, 10), at(10, 3), || None), Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
-    assert_eq!(leader.fetched(position(4, 10), at(10, 3), || None), Err(ErrorCode::UNKNOWN_LEADER_EPOCH));
+    assert_eq!(
+        leader.fetched(position(3, 10), at(10, 3), -1, || None),
+        Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+    );
+    assert_eq!(leader.fetched(position(4, 10), at(10, 3), -1, || None), Err(ErrorCode::UNKNOWN_LEADER_EPOCH));
 }
 
 #[test]
@@ -141,13 +145,13 @@ fn the_high_watermark_does_not_wait_for_the_backlog_of_a_fenced_or_restarted_fol
         fetch(&mut leader, 3, 10, at(10, 0));
         leader.update(state(21, &[1]), 1);
         if restarts {
-            leader.fetched(position(3, 10), at(10, 2), || None).unwrap();
+            leader.fetched(position(3, 10), at(10, 2), -1, || None).unwrap();
         }
         leader.advance(100);
         let broker_epoch = BROKER_EPOCH + i64::from(restarts);
         let mut fetch = |offset, log_end| {
             let position = Position { broker_epoch, ..position(3, offset) };
-            let joins = leader.fetched(position, at(log_end, 3), || Some(broker_epoch)).unwrap();
+            let joins = leader.fetched(position, at(log_end, 3), -1, || Some(broker_epoch)).unwrap();
             (leader.advance(log_end + 5), joins)
         };
         assert_eq!([fetch(10, 100), fetch(60, 110)], [(Some(105), false), (Some(115), false)]);
@@ -226,7 +230,7 @@ fn an_unclean_leader_reports_its_recovery_before_the_isr_grows() {
 #[test]
 fn the_low_watermark_and_the_read_replica_follow_the_fetches() {
     let mut leader = elected(&[1, 2, 3], 1);
-    leader.fetched(Position { log_start_offset: 4, ..position(2, 9) }, at(10, 1), || None).unwrap();
+    leader.fetched(Position { log_start_offset: 4, ..position(2, 9) }, at(10, 1), -1, || None).unwrap();
     assert_eq!((leader.low_watermark(6, |_| true), leader.low_watermark(6, |id| id == 2)), (-1, 4));
     assert_eq!(
         [-1, 3, 4, 9, 10].map(|it| leader.read_replica(it, |_| true)),

@@ -122,7 +122,7 @@ impl Broker {
             return Ok(());
         };
         let is_fetching = |it: &Follower| now_ms.saturating_sub(it.last_fetch_ms()) <= REQUEST_TIMEOUT_MS;
-        if leader.admit_with_acks(bytes, is_acks_all, at, is_fetching).is_err() {
+        if leader.admit(bytes, is_acks_all, at, is_fetching).is_err() {
             self.events.push("batches that admission delayed");
             return Ok(());
         }
@@ -291,7 +291,7 @@ impl Broker {
         let (bytes, high_watermark) = (read_bytes(&self.log, offset, FETCH_BYTES)?, self.high_watermark());
         let leader = self.leader.as_mut().unwrap();
         let active_epoch = || self.image.active.get(&position.replica_id).copied();
-        Ok(leader.fetched_with_log_start(position, at, log_start, active_epoch).map(|_| {
+        Ok(leader.fetched(position, at, log_start, active_epoch).map(|_| {
             if !bytes.is_empty() {
                 leader.note_served(position.replica_id);
             }

@@ -46,7 +46,7 @@ impl FileHandle {
     }
 
     /// The file, for positioned reads and `sendfile`.
-    pub fn file(&self) -> &File {
+    pub(crate) fn file(&self) -> &File {
         &self.file
     }
 
@@ -144,7 +144,7 @@ impl FileHandles {
     }
 
     /// The file system interface that opens these files.
-    pub fn disk(&self) -> &Disk {
+    pub(crate) fn disk(&self) -> &Disk {
         &self.disk
     }
 
@@ -164,7 +164,7 @@ impl FileHandles {
     }
 
     /// The estimated memory of the open file handles, in bytes.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.open_count() * (std::mem::size_of::<FileHandle>() + 128) + self.hand.lock().capacity() * 8
     }
 

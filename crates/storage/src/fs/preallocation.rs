@@ -37,7 +37,7 @@ pub struct RoomQuota {
 
 impl RoomQuota {
     /// Creates a quota of `limit_bytes` for all logs that share it.
-    pub fn new(limit_bytes: u64) -> Arc<Self> {
+    pub(crate) fn new(limit_bytes: u64) -> Arc<Self> {
         Arc::new(Self { limit_bytes, kept_free_bytes: KEPT_FREE_BYTES, used_bytes: AtomicU64::new(0) })
     }
 

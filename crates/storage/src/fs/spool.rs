@@ -42,13 +42,8 @@ impl Spool {
     }
 
     /// The number of bytes written to the spool file.
-    pub fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.length
-    }
-
-    /// Whether nothing has been written.
-    pub fn is_empty(&self) -> bool {
-        self.length == 0
     }
 
     /// Fills `buffer` from `position` and returns the bytes read, which are fewer only at the end.

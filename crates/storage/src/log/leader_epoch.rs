@@ -119,7 +119,7 @@ impl LeaderEpochs {
     }
 
     /// Removes all epochs.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.dirty |= !self.entries.is_empty();
         self.is_last_unwritten = false;
         self.removed_last_entry = None;
@@ -127,7 +127,7 @@ impl LeaderEpochs {
     }
 
     /// The leader epoch whose offset range contains `offset`.
-    pub fn epoch_for_offset(&self, offset: i64) -> Option<i32> {
+    pub(crate) fn epoch_for_offset(&self, offset: i64) -> Option<i32> {
         let after = self.entries.partition_point(|entry| entry.start_offset <= offset);
         after.checked_sub(1).and_then(|index| self.entries.get(index)).map(|entry| entry.epoch)
     }
@@ -135,7 +135,7 @@ impl LeaderEpochs {
     /// The end offset of `epoch` as OffsetForLeaderEpoch returns it: the epoch that the response is about (the largest
     /// not above the one asked for) and the offset at which the next one begins. The current epoch ends at
     /// `log_end_offset`. `None` for an epoch above all known ones, or -1.
-    pub fn end_offset_for(&self, epoch: i32, log_end_offset: i64) -> Option<(i32, i64)> {
+    pub(crate) fn end_offset_for(&self, epoch: i32, log_end_offset: i64) -> Option<(i32, i64)> {
         if epoch == -1 {
             return None;
         }
@@ -153,7 +153,7 @@ impl LeaderEpochs {
     }
 
     /// The heap memory used by the entries, in bytes.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.entries.capacity() * std::mem::size_of::<EpochEntry>()
     }
 

@@ -404,14 +404,9 @@ impl Log {
         self.place(base_offset).path(crate::segment::LOG_SUFFIX)
     }
 
-    /// The producers that the log remembers, as DescribeProducers shows them.
-    pub fn active_producers(&self) -> Vec<ActiveProducer> {
-        self.active_producers_at_most(usize::MAX)
-    }
-
-    /// [`Self::active_producers`], limited to `most` entries, because producers may have been added since the caller counted
+    /// The producers that the log remembers, as DescribeProducers shows them. They are limited to `most` entries, because producers may have been added since the caller counted
     /// them.
-    pub fn active_producers_at_most(&self, most: usize) -> Vec<ActiveProducer> {
+    pub fn active_producers(&self, most: usize) -> Vec<ActiveProducer> {
         self.writer.lock().producers.active_producers(most)
     }
 

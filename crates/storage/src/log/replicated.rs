@@ -14,7 +14,6 @@ use weir_protocol::records::{
 
 use crate::config::LogConfig;
 use crate::error::StorageError;
-use crate::fs::spool::Spool;
 use crate::log::body::Body;
 use crate::log::{Log, Writer};
 use crate::segment::scan::parse_old;
@@ -116,34 +115,6 @@ impl Log {
         while !rest.is_empty() {
             rest = &rest[self.append_run(&mut writer, rest, &config, now_ms)?..];
         }
-        Ok(self.end_replicated(size_bytes, &config, now_ms))
-    }
-
-    /// [`Self::append_replicated`] for one batch whose body is in a spool; `crc` is the one computed over it. Blocks for
-    /// the whole copy.
-    ///
-    /// # Errors
-    /// As [`Self::append_replicated`].
-    pub fn append_replicated_spool(
-        &self,
-        header: &BatchHeader,
-        (body, crc): (&Spool, u32),
-        leader_epoch: i32,
-        now_ms: i64,
-    ) -> Result<Replicated, StorageError> {
-        if crc != header.crc || body.len() != header.body_size_bytes() as u64 {
-            return Err(
-                self.invalid(format!("the CRC of the batch at offset {} is wrong", header.base_offset))
-            );
-        }
-        check_header(header, 0, leader_epoch).map_err(|reason| self.invalid(reason))?;
-        let (config, body, size_bytes) = (self.config(), Body::Spooled(body), header.size_bytes());
-        let marker = body.marker(header)?;
-        let _turn = self.spool_turn();
-        let _reserve = self.reserve_for_appends();
-        let mut writer = self.begin_replicated(header, &config, now_ms)?;
-        self.note_gap(header);
-        self.append_locked(&mut writer, header, body, size_bytes as u64, marker.as_ref(), now_ms, &config)?;
         Ok(self.end_replicated(size_bytes, &config, now_ms))
     }
 

@@ -33,7 +33,7 @@ impl BatchRange {
     ///
     /// # Errors
     /// An I/O error.
-    pub fn read_body(&self) -> std::io::Result<Vec<u8>> {
+    pub(crate) fn read_body(&self) -> std::io::Result<Vec<u8>> {
         let mut body = vec![0; self.header.body_size_bytes()];
         let count = self.range.read_at(&mut body, HEADER_SIZE_BYTES as u32)?;
         body.truncate(count);

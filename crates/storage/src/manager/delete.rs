@@ -166,14 +166,6 @@ impl LogManager {
         Ok(target)
     }
 
-    /// Removes the directories of deleted partitions whose delay has passed, or whose disk is nearly full. Returns how many are left; one
-    /// that cannot be removed is tried again by the next call.
-    pub fn run_deletes(&self, now: Instant) -> usize {
-        self.retry_failed_renames(now);
-        self.dirs.iter().for_each(|dir| self.run_deletes_in(dir, now));
-        self.pending_deletes()
-    }
-
     /// The part of [`Self::run_deletes`] that renames the directories which [`Self::delete`] could not rename.
     pub fn retry_failed_renames(&self, now: Instant) {
         let due: Vec<_> = (self.deletes.lock().iter().filter(|delete| delete.due <= now))

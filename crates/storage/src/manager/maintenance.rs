@@ -20,13 +20,8 @@ const LOGS_PER_TICK: usize = 10_000;
 const MAX_LOGGED_FAILURES: usize = 5;
 
 impl LogManager {
-    /// All partition logs, except those in a log directory whose disk hangs.
-    pub fn responsive_logs(&self) -> impl Iterator<Item = Arc<Log>> + use<> {
-        self.responsive_logs_where(&|_| true)
-    }
-
-    /// The [`Self::responsive_logs`] for which `is_wanted` holds, which must not block.
-    pub fn responsive_logs_where(
+    /// The logs for which `is_wanted` holds, except those in a log directory whose disk hangs. `is_wanted` must not block.
+    pub fn responsive_logs(
         &self,
         is_wanted: &dyn Fn(&Log) -> bool,
     ) -> impl Iterator<Item = Arc<Log>> + use<> {
@@ -34,15 +29,10 @@ impl LogManager {
         logs.into_iter().filter(|log| !log.log_dir().is_hung())
     }
 
-    /// Applies retention to all logs. A failure in one log does not stop the others.
-    pub fn apply_retention(&self, now_ms: i64) -> Retained {
-        self.apply_retention_where(now_ms, &|_| true)
-    }
-
-    /// [`Self::apply_retention`] for the logs for which `is_wanted` holds, which must not block.
-    pub fn apply_retention_where(&self, now_ms: i64, is_wanted: &dyn Fn(&Log) -> bool) -> Retained {
+    /// Applies retention to the logs for which `is_wanted` holds, which must not block. A failure in one log does not stop the others.
+    pub fn apply_retention(&self, now_ms: i64, is_wanted: &dyn Fn(&Log) -> bool) -> Retained {
         let (mut total, mut failures) = (Retained::default(), 0);
-        for log in self.responsive_logs_where(is_wanted) {
+        for log in self.responsive_logs(is_wanted) {
             match log.apply_retention(now_ms) {
                 Ok(retained) => {
                     total.deleted_segments += retained.deleted_segments;
@@ -77,15 +67,11 @@ impl LogManager {
         }
     }
 
-    /// Syncs the logs for which a flush is due: `flush.ms` has passed, or a segment was rolled. Returns how many.
-    pub fn flush_due(&self, now_ms: i64) -> usize {
-        self.flush_due_where(now_ms, &|_| true)
-    }
-
-    /// [`Self::flush_due`] for the logs for which `is_wanted` holds, which must not block.
-    pub fn flush_due_where(&self, now_ms: i64, is_wanted: &dyn Fn(&Log) -> bool) -> usize {
+    /// Syncs the logs for which a flush is due, because `flush.ms` has passed or a segment was rolled, and returns how many. It considers
+    /// only those for which `is_wanted` holds, which must not block.
+    pub fn flush_due(&self, now_ms: i64, is_wanted: &dyn Fn(&Log) -> bool) -> usize {
         let mut flushed = 0;
-        for log in self.responsive_logs_where(is_wanted) {
+        for log in self.responsive_logs(is_wanted) {
             if log.is_flush_due(now_ms) {
                 match log.flush(now_ms) {
                     Ok(_) => flushed += 1,

@@ -272,12 +272,6 @@ impl LogManager {
         self.logs.read().values().cloned().collect()
     }
 
-    /// Returns all open logs in no particular order, or `None` if there are more than `most`.
-    pub fn logs_at_most(&self, most: usize) -> Option<Vec<Arc<Log>>> {
-        let logs = self.logs.read();
-        (logs.len() <= most).then(|| logs.values().cloned().collect())
-    }
-
     /// Returns up to `most` logs, ordered by topic and partition. The list starts at `first` if that is given.
     pub(crate) fn logs_from(&self, first: Option<&TopicPartition>, most: usize) -> Vec<Arc<Log>> {
         let names = (first.map_or(Bound::Unbounded, Bound::Included), Bound::Unbounded);

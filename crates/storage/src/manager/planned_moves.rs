@@ -150,7 +150,7 @@ impl LogManager {
     }
 
     /// The planned move of a partition, if there is one.
-    pub fn planned_move(&self, name: &TopicPartition) -> Option<Arc<PlannedMove>> {
+    pub(crate) fn planned_move(&self, name: &TopicPartition) -> Option<Arc<PlannedMove>> {
         self.moves.lock().get(name).filter(|it| !it.is_over()).cloned()
     }
 

@@ -9,7 +9,7 @@ pub(crate) const BATCHES_TO_RETAIN: usize = 5;
 
 /// One appended batch of a producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct BatchMetadata {
+pub(crate) struct BatchMetadata {
     /// The sequence number of the batch's last record.
     pub last_sequence: i32,
     /// The offset of the batch's last record.
@@ -22,12 +22,12 @@ pub struct BatchMetadata {
 
 impl BatchMetadata {
     /// The sequence number of the batch's first record.
-    pub fn first_sequence(&self) -> i32 {
+    pub(crate) fn first_sequence(&self) -> i32 {
         increment_sequence(self.last_sequence, -self.offset_delta)
     }
 
     /// The offset of the batch's first record.
-    pub fn first_offset(&self) -> i64 {
+    pub(crate) fn first_offset(&self) -> i64 {
         self.last_offset - i64::from(self.offset_delta)
     }
 }

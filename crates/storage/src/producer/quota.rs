@@ -76,7 +76,7 @@ impl ProducerIdQuota {
     /// written to a partition more than once, last within ten minutes, survives any number of one-shot producers while
     /// repeating producers hold at most half of the entries. Open transactions are never evicted. An evicted producer
     /// may continue with any sequence; only a retry of an earlier batch is no longer deduplicated.
-    pub fn with_budget(limit: usize, budget: &Budget) -> Arc<Self> {
+    pub(crate) fn with_budget(limit: usize, budget: &Budget) -> Arc<Self> {
         Self::build(limit, Some(budget))
     }
 
@@ -115,11 +115,6 @@ impl ProducerIdQuota {
                 Err(TryLockError::WouldBlock) => std::thread::yield_now(),
             }
         }
-    }
-
-    /// The maximum number of producer entries in all logs together.
-    pub fn limit(&self) -> usize {
-        self.limit
     }
 
     /// The current number of producer entries in all logs.

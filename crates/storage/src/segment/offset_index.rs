@@ -45,7 +45,7 @@ impl OffsetPosition {
 /// Reads a whole `.index` file as far as its offsets and positions increase. Input is untrusted. Returns the
 /// entries and whether anything was left over (a part of an entry, or entries out of order; zeros at the end, as a
 /// preallocated file has, are ignored).
-pub fn parse(bytes: &[u8], base_offset: i64) -> (Vec<OffsetPosition>, bool) {
+pub(crate) fn parse(bytes: &[u8], base_offset: i64) -> (Vec<OffsetPosition>, bool) {
     let (chunks, rest) = bytes.as_chunks::<OFFSET_ENTRY_BYTES>();
     let mut entries: Vec<OffsetPosition> = Vec::new();
     for (index, chunk) in chunks.iter().enumerate() {

@@ -80,13 +80,13 @@ impl SegmentQuota {
     pub const SEGMENT_BYTES: u64 = 512;
 
     /// Creates a quota of `limit` segments besides the active ones, except for rolls that retention needs.
-    pub fn new(limit: usize) -> Arc<Self> {
+    pub(crate) fn new(limit: usize) -> Arc<Self> {
         Self::build(limit, None)
     }
 
     /// Creates a quota of `limit` segments like [`Self::new`], and charges the segments' memory to `budget`. `usize::MAX`
     /// means no limit.
-    pub fn with_budget(limit: usize, budget: &Budget) -> Arc<Self> {
+    pub(crate) fn with_budget(limit: usize, budget: &Budget) -> Arc<Self> {
         Self::build(limit, Some(budget))
     }
 
@@ -109,7 +109,7 @@ impl SegmentQuota {
     }
 
     /// The most segments besides the active ones, or `usize::MAX` for no limit.
-    pub fn limit(&self) -> usize {
+    pub(crate) fn limit(&self) -> usize {
         self.limit
     }
 

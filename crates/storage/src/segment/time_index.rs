@@ -34,7 +34,7 @@ impl TimestampOffset {
     }
 
     /// Serializes a time index entry; `None` if its offset is too far from the segment's base offset.
-    pub fn encode(&self, base_offset: i64) -> Option<[u8; TIME_ENTRY_BYTES]> {
+    pub(crate) fn encode(&self, base_offset: i64) -> Option<[u8; TIME_ENTRY_BYTES]> {
         let relative = i32::try_from(self.offset.checked_sub(base_offset)?).ok().filter(|r| *r >= 0)?;
         let mut bytes = [0; TIME_ENTRY_BYTES];
         bytes[..8].copy_from_slice(&self.timestamp.to_be_bytes());
@@ -45,7 +45,7 @@ impl TimestampOffset {
 
 /// Reads a whole `.timeindex` file as far as its entries increase, as [`crate::segment::offset_index::parse`] does.
 /// Input is untrusted.
-pub fn parse(bytes: &[u8], base_offset: i64) -> (Vec<TimestampOffset>, bool) {
+pub(crate) fn parse(bytes: &[u8], base_offset: i64) -> (Vec<TimestampOffset>, bool) {
     let (chunks, rest) = bytes.as_chunks::<TIME_ENTRY_BYTES>();
     let mut entries: Vec<TimestampOffset> = Vec::new();
     for (index, chunk) in chunks.iter().enumerate() {

@@ -204,7 +204,7 @@ fn the_same_batch_again_gets_its_first_offsets_and_is_not_written() {
         }
     }
     assert_eq!((log.size_bytes(), log.log_end_offset().get()), (size, 40));
-    let producers = log.active_producers();
+    let producers = log.active_producers(usize::MAX);
     assert_eq!(
         (producers[0].producer_id, producers[0].last_sequence, producers[0].producer_epoch),
         (42, 39, 1)

@@ -232,7 +232,7 @@ fn random_logs_keep_the_latest_value_of_each_key_and_end_with_nothing_else() {
         {
             std::fs::remove_file(home.dir().join(name)).unwrap();
         }
-        let producers = home.open(false).active_producers();
+        let producers = home.open(false).active_producers(usize::MAX);
         let sequences = producers.iter().map(|it| (it.producer_id, it.last_sequence + 1)).collect();
         assert_eq!(model.sequences, sequences);
     }

@@ -237,3 +237,10 @@ pub(crate) fn flip(path: &Path, position: usize) {
     bytes[position] ^= 0x55;
     std::fs::write(path, bytes).unwrap();
 }
+
+/// Runs the due deletions of all directories with the calls of the broker's tasks, and returns how many are left.
+pub(crate) fn run_deletes(manager: &weir_storage::LogManager, now: std::time::Instant) -> usize {
+    manager.retry_failed_renames(now);
+    manager.dirs().iter().for_each(|dir| manager.run_deletes_in(dir, now));
+    manager.pending_deletes()
+}

@@ -234,7 +234,7 @@ fn after_a_power_cut_everything_below_the_recovery_point_is_there() {
         assert!(log.log_end_offset().get() >= flushed);
         let found = read_all(&log, 0).unwrap();
         assert!(expected.starts_with(&found));
-        let last = log.active_producers().first().map_or(-1, |producer| producer.last_sequence);
+        let last = log.active_producers(usize::MAX).first().map_or(-1, |producer| producer.last_sequence);
         assert_eq!(i64::from(last), log.log_end_offset().get() - 1);
     }
 }

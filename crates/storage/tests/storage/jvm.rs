@@ -346,7 +346,7 @@ fn compare_with_files(manager: &LogManager, log: &Log, clean: bool) {
             .collect();
         theirs.sort_unstable();
         let ours: Vec<_> = log
-            .active_producers()
+            .active_producers(usize::MAX)
             .iter()
             .map(|producer| (producer.producer_id, producer.producer_epoch, producer.last_sequence))
             .collect();
@@ -428,15 +428,18 @@ fn a_directory_goes_from_kafka_to_here_and_back_without_a_lost_record() {
     assert_eq!(log.log_end_offset().get(), end);
     compare_with_files(&manager, &log, false);
     assert!(log.last_stable_offset().get() < end, "the open transaction is not known");
-    let open_transactions =
-        log.active_producers().iter().filter(|producer| producer.current_txn_start_offset >= 0).count();
+    let open_transactions = log
+        .active_producers(usize::MAX)
+        .iter()
+        .filter(|producer| producer.current_txn_start_offset >= 0)
+        .count();
     assert_eq!(open_transactions, 1);
     let by_producer: BTreeMap<i64, i32> = headers(&read_all(&log, 0).unwrap())
         .iter()
         .filter(|header| header.has_producer_id() && !header.is_control())
         .map(|header| (header.producer_id, header.last_sequence()))
         .collect();
-    for producer in log.active_producers() {
+    for producer in log.active_producers(usize::MAX) {
         assert!(producer.last_sequence == by_producer[&producer.producer_id] || producer.last_sequence == -1);
     }
 }

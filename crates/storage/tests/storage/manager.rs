@@ -167,8 +167,14 @@ fn a_deleted_partition_is_gone_at_once_and_its_files_after_the_delay_or_the_next
             .filter(|entry| entry.as_ref().unwrap().file_name().to_str().unwrap().ends_with(suffix))
             .count()
     };
-    assert_eq!((manager.run_deletes(now + Duration::from_millis(59_999)), count("-delete")), (2, 2));
-    assert_eq!((manager.run_deletes(now + Duration::from_millis(60_000)), count("-delete")), (0, 0));
+    assert_eq!(
+        (crate::common::run_deletes(&manager, now + Duration::from_millis(59_999)), count("-delete")),
+        (2, 2)
+    );
+    assert_eq!(
+        (crate::common::run_deletes(&manager, now + Duration::from_millis(60_000)), count("-delete")),
+        (0, 0)
+    );
     manager.delete(&name("t", 2), Instant::now()).unwrap();
     drop(held);
     drop(manager);
@@ -179,7 +185,10 @@ fn a_deleted_partition_is_gone_at_once_and_its_files_after_the_delay_or_the_next
             _ => Claim::Open { config: Arc::default(), topic_id: Some(TOPIC_ID) },
         });
     assert_eq!(summary.deleting, 2);
-    assert_eq!((manager.run_deletes(Instant::now()), count("-delete"), manager.log_count()), (0, 0, 1));
+    assert_eq!(
+        (crate::common::run_deletes(&manager, Instant::now()), count("-delete"), manager.log_count()),
+        (0, 0, 1)
+    );
 }
 
 #[test]
@@ -241,7 +250,7 @@ fn a_deletion_that_a_crash_interrupted_goes_on_and_other_unclaimed_directories_a
     let summary = manager.load(&AfterInterruptedDeletions, NOW, &|_, _| {}).unwrap();
     assert_eq!((summary.deleting, summary.strays.len(), summary.failed.len()), (2, 1, 0), "{summary:?}");
     assert!(summary.strays[0].file_name().unwrap().to_str().unwrap().starts_with("unknown-0."));
-    assert_eq!(manager.run_deletes(Instant::now()), 0);
+    assert_eq!(crate::common::run_deletes(&manager, Instant::now()), 0);
     let mut left: Vec<_> = std::fs::read_dir(root.path().join("d0"))
         .unwrap()
         .map(|entry| entry.unwrap())
@@ -344,7 +353,7 @@ fn retention_by_time_and_size_keeps_what_it_must() {
     let forever = fill("forever", with(-1, -1, true));
     let compact = fill("compact", with(0, 0, false));
     let all = fill("all", with(0, -1, true));
-    let retained = manager.apply_retention(NOW + 15_500);
+    let retained = manager.apply_retention(NOW + 15_500, &|_| true);
     // Time-based retention has deleted the segments whose newest record is older than `NOW` + 10,500 ms, which hold records
     // 0 to 9.
     assert_eq!((by_time.log_start_offset().get(), by_time.segment_count()), (10, 5));
@@ -352,7 +361,7 @@ fn retention_by_time_and_size_keeps_what_it_must() {
     assert_eq!((forever.segment_count(), compact.segment_count()), (10, 10));
     assert_eq!(all.log_start_offset().get(), 16, "later records are in the future");
     assert!(retained.deleted_segments > 10);
-    manager.apply_retention(NOW + 1_000_000);
+    manager.apply_retention(NOW + 1_000_000, &|_| true);
     assert_eq!((all.log_start_offset().get(), all.log_end_offset().get(), all.size_bytes()), (20, 20, 0));
     assert_eq!(Batch::new(1, 10, NOW).append(&all).unwrap().first_offset, 20);
     drop((manager, by_time, by_size, forever, compact, all));
@@ -379,9 +388,9 @@ fn checkpoints_are_written_only_when_something_changed() {
     Batch::new(1, 10, NOW).append(&log).unwrap();
     manager.checkpoint().unwrap();
     assert_eq!(std::fs::read(&path).unwrap(), b"0\n1\nt 0 2\n");
-    assert_eq!(manager.flush_due(NOW), 0);
+    assert_eq!(manager.flush_due(NOW, &|_| true), 0);
     log.roll(NOW).unwrap();
-    assert_eq!(manager.flush_due(NOW), 1);
+    assert_eq!(manager.flush_due(NOW, &|_| true), 1);
     assert_eq!(log.recovery_point().get(), 2);
     manager.tick(NOW);
 }
@@ -515,13 +524,13 @@ fn a_deleted_partition_whose_successor_has_no_directory_yet_is_not_lost() {
         let now = Instant::now();
         manager.delete(&name("t.x", 0), now).unwrap();
         if !waits {
-            assert_eq!(manager.run_deletes(now + Duration::from_secs(60)), 0);
+            assert_eq!(crate::common::run_deletes(&manager, now + Duration::from_secs(60)), 0);
         }
         // After a crash, the metadata has a new topic of this name whose directory was not created yet.
         drop(manager);
         let (manager, summary) = open_with(root.path(), 1, claim);
         assert_eq!((summary.opened, summary.gone), (0, vec![]), "waits: {waits}");
-        manager.run_deletes(Instant::now());
+        crate::common::run_deletes(&manager, Instant::now());
     }
 }
 
@@ -628,14 +637,14 @@ fn a_deleted_partition_whose_directory_cannot_be_renamed_goes_later() {
     manager.delete(&name("t", 0), Instant::now()).unwrap();
     assert!(manager.get(&name("t", 0)).is_none(), "it is gone for clients at once");
     let later = |ms: u64| Instant::now() + Duration::from_millis(ms);
-    manager.run_deletes(later(2000));
+    crate::common::run_deletes(&manager, later(2000));
     let remake = || manager.get_or_create(&name("t", 0), Some(Uuid([1; 16])), None, Arc::default(), NOW);
     assert!(remake().is_err(), "a new partition would take the old one's directory");
     faults.lift();
-    manager.run_deletes(later(4000));
+    crate::common::run_deletes(&manager, later(4000));
     assert!(!root.path().join("d0/t-0").exists());
     assert_eq!(remake().unwrap().log_end_offset().get(), 0);
-    assert_eq!(manager.run_deletes(later(100_000_000)), 0);
+    assert_eq!(crate::common::run_deletes(&manager, later(100_000_000)), 0);
     let left: Vec<_> = std::fs::read_dir(root.path().join("d0")).unwrap().flatten().collect();
     assert!(left.iter().all(|entry| !entry.file_name().to_string_lossy().contains("delete")), "{left:?}");
 }
@@ -651,12 +660,12 @@ fn what_a_crash_left_unflushed_is_flushed_soon_after_the_start() {
     drop(manager);
     let manager = open(root.path(), 1);
     assert!(manager.counters().recovery_bytes.load(std::sync::atomic::Ordering::Relaxed) > 0);
-    assert_eq!(manager.flush_due(NOW), 3);
+    assert_eq!(manager.flush_due(NOW, &|_| true), 3);
     manager.checkpoint().unwrap();
     drop(manager);
     let manager = open(root.path(), 1);
     assert_eq!(manager.counters().recovery_bytes.load(std::sync::atomic::Ordering::Relaxed), 0);
-    assert_eq!(manager.flush_due(NOW), 0);
+    assert_eq!(manager.flush_due(NOW, &|_| true), 0);
 }
 
 #[test]

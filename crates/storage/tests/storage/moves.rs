@@ -161,7 +161,7 @@ fn a_crash_at_any_step_of_a_move_loses_nothing() {
         drop((manager, log));
         let (manager, log) = open(root.path(), &Disk::new(), 0);
         assert!(state(&log) == expected, "step {step}");
-        assert_eq!(manager.run_deletes(Instant::now()), 0);
+        assert_eq!(crate::common::run_deletes(&manager, Instant::now()), 0);
         assert_ne!(root.path().join("a/t-0").exists(), root.path().join("b/t-0").exists(), "step {step}");
         if !faults.has_crashed() {
             return assert!(

@@ -102,7 +102,7 @@ fn recovery_keeps_the_newest_producers_of_all_logs() {
         let mut kept: Vec<i64> = manager
             .logs()
             .iter()
-            .flat_map(|log| log.active_producers())
+            .flat_map(|log| log.active_producers(usize::MAX))
             .map(|producer| producer.producer_id)
             .collect();
         kept.sort_unstable();

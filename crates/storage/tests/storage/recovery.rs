@@ -137,7 +137,8 @@ fn what_stands_beside_the_log_is_the_same_after_a_rebuild_as_before() {
             writer.step(&log).unwrap();
         }
         let end = log.log_end_offset().get();
-        let before = (log.active_producers(), log.leader_epochs().format(), log.last_stable_offset());
+        let before =
+            (log.active_producers(usize::MAX), log.leader_epochs().format(), log.last_stable_offset());
         let aborted = log.aborted_transactions(0, end).unwrap();
         let times = in_memory::offset_of_max_timestamp(&log).unwrap();
         let segments = log.segments();
@@ -167,7 +168,10 @@ fn what_stands_beside_the_log_is_the_same_after_a_rebuild_as_before() {
         }
         let log = home.open(round % 4 == 3);
         assert_eq!(log.segments(), segments);
-        assert_eq!((log.active_producers(), log.leader_epochs().format(), log.last_stable_offset()), before);
+        assert_eq!(
+            (log.active_producers(usize::MAX), log.leader_epochs().format(), log.last_stable_offset()),
+            before
+        );
         assert_eq!(log.aborted_transactions(0, end).unwrap(), aborted, "round {round}");
         assert_eq!(in_memory::offset_of_max_timestamp(&log).unwrap(), times);
         assert_eq!(read_all(&log, 0).unwrap(), writer.bytes());
@@ -280,12 +284,12 @@ fn a_recovery_reads_the_unflushed_tail_and_not_the_log() {
         Batch::idempotent(10, 1, 0, n * 10).append(&log).unwrap();
     }
     let tail = log.size_bytes() - size;
-    let (end, producers) = (log.log_end_offset().get(), log.active_producers());
+    let (end, producers) = (log.log_end_offset().get(), log.active_producers(usize::MAX));
     drop(log);
     let home = Home { recovery_point: flushed, ..home };
     let log = home.open(false);
     assert_eq!(log.log_end_offset().get(), end);
-    assert_eq!(log.active_producers(), producers);
+    assert_eq!(log.active_producers(usize::MAX), producers);
     assert_eq!(log.shared.counters.recovery_bytes.load(Ordering::Relaxed), tail);
     assert!(tail * 100 < size, "{tail} of {size}");
     for offset in 0..end {
@@ -443,13 +447,17 @@ fn truncation_takes_back_offsets_epochs_and_producers() {
     let mut producers_at = Vec::new();
     for n in 0..40 {
         Batch::idempotent(2, n % 3, 0, (n / 3 * 2) as i32).append_at(&log, NOW, (n / 10) as i32).unwrap();
-        producers_at.push((log.log_end_offset().get(), log.active_producers(), log.leader_epochs().format()));
+        producers_at.push((
+            log.log_end_offset().get(),
+            log.active_producers(usize::MAX),
+            log.leader_epochs().format(),
+        ));
     }
     let all = read_all(&log, 0).unwrap();
     for (end, producers, epochs) in producers_at.iter().rev().step_by(3) {
         assert_eq!(log.truncate_to(*end, NOW).unwrap(), *end);
         assert_eq!(log.log_end_offset().get(), *end);
-        assert_eq!(&log.active_producers(), producers);
+        assert_eq!(&log.active_producers(usize::MAX), producers);
         assert_eq!(&log.leader_epochs().format(), epochs);
         assert!(all.starts_with(&read_all(&log, 0).unwrap()));
     }
@@ -511,7 +519,7 @@ fn a_snapshot_above_the_end_of_a_truncated_log_does_not_apply_to_later_appends()
         file.set_len(size - 1).unwrap();
         let home = Home { config: LogConfig::default(), ..home };
         let log = home.open(false);
-        let kept = log.active_producers()[0].last_sequence;
+        let kept = log.active_producers(usize::MAX)[0].last_sequence;
         assert_eq!(i64::from(kept) + 1, log.log_end_offset().get());
         assert!(log.log_end_offset().get() < snapshot);
         while log.log_end_offset().get() < snapshot {
@@ -523,7 +531,7 @@ fn a_snapshot_above_the_end_of_a_truncated_log_does_not_apply_to_later_appends()
         let home = Home { recovery_point: log.flush(NOW).map_or(snapshot, |point| point.get()), ..home };
         drop(log);
         let log = home.open(clean);
-        assert_eq!(log.active_producers()[0].last_sequence, kept);
+        assert_eq!(log.active_producers(usize::MAX)[0].last_sequence, kept);
         assert!(!Batch::idempotent(3, 9, 2, kept + 1).append(&log).unwrap().duplicate);
     }
 }

@@ -1,6 +1,5 @@
 //! A follower's log: appends of the leader's bytes, truncation, and the checkpoints around both.
 
-use std::io::IoSlice;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -96,19 +95,6 @@ fn appends_stop_at_a_wrong_crc_a_later_epoch_and_offsets_that_go_back() {
         assert!(matches!(error, StorageError::InvalidBatch { .. } | StorageError::UnexpectedOffset { .. }));
         assert_eq!(read_all(&log, 0).unwrap(), good);
     }
-}
-
-#[test]
-fn a_spooled_batch_is_checked_and_may_exceed_the_segment_size() {
-    let home = Home::small_segments(1000);
-    let (log, mut batch) = (home.open(false), Batch::new(1, 5000, NOW));
-    batch.header.partition_leader_epoch = 2;
-    let mut spool = log.spool().unwrap();
-    spool.write(&[IoSlice::new(&batch.body)]).unwrap();
-    let append = |crc, epoch| log.append_replicated_spool(&batch.header, (&spool, crc), epoch, NOW);
-    assert!(append(!batch.header.crc, 2).is_err() && append(batch.header.crc, 1).is_err());
-    append(batch.header.crc, 2).unwrap();
-    assert_eq!(read_all(&log, 0).unwrap(), batch.stored(0, 2));
 }
 
 #[test]

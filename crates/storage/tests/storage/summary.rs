@@ -93,7 +93,7 @@ fn describe(manager: &LogManager) -> Vec<String> {
             "{:?}",
             (
                 (log.topic_partition(), offsets, log.log_end_offset(), log.segments()),
-                (log.leader_epochs().entries(), log.active_producers()),
+                (log.leader_epochs().entries(), log.active_producers(usize::MAX)),
                 read_all(log, start).ok().map(|bytes| (bytes.len(), Crc32c::of(&bytes))),
                 log.read(start.max(40), 1 << 20, true, Isolation::Committed).ok().map(|read| read.aborted),
                 in_memory::offset_of_max_timestamp(log).ok(),

@@ -29,7 +29,7 @@ pub struct CacheConfig {
 
 impl CacheConfig {
     /// The smallest allowed capacity of the cache, in bytes.
-    pub const MIN_CAPACITY_BYTES: u64 = 4 * MIB;
+    pub(crate) const MIN_CAPACITY_BYTES: u64 = 4 * MIB;
 
     /// Configures a cache of `capacity_bytes` in `dir`. It allows one file per 2 MiB of capacity, but at least 1,024 and at
     /// most 8,192 files.

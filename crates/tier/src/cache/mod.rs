@@ -144,7 +144,7 @@ impl Cache {
 
     /// Fills `buffer`, of at most 16 KiB, from `position`. It reads the local file, like a read of a local segment.
     /// A range beyond the object's end gives [`crate::store::ErrorKind::Corrupt`].
-    pub fn peek(&self, object: Object<'_>, position: u64, buffer: &mut [u8]) -> Lookup<()> {
+    pub(crate) fn peek(&self, object: Object<'_>, position: u64, buffer: &mut [u8]) -> Lookup<()> {
         self.0.peek(object, position, buffer)
     }
 
@@ -156,7 +156,7 @@ impl Cache {
     /// `reader` identifies the consumer across its fetches (use the connection's id). Readers get cache space in order, and
     /// data downloaded for a reader is kept until it has read past it or a grace time has passed. A read whose `need_bytes`
     /// is larger than the cache runs alone, and exceeds the cache's size until it is served.
-    pub fn read(
+    pub(crate) fn read(
         &self,
         reader: u64,
         object: Object<'_>,

@@ -60,7 +60,7 @@ impl SegmentState {
     }
 
     /// Whether Kafka allows this change of a remote segment's state.
-    pub fn may_become(self, next: Self) -> bool {
+    pub(crate) fn may_become(self, next: Self) -> bool {
         use SegmentState::{CopyFinished, CopyStarted, DeleteFinished, DeleteStarted};
         self == next
             || matches!(

@@ -63,12 +63,12 @@ enum Content {
 
 impl Source {
     /// Creates an upload source from `length` bytes of an open file, starting at `position`.
-    pub fn file(file: Arc<impl AsFd + Send + Sync + 'static>, position: u64, length: u64) -> Self {
+    pub(crate) fn file(file: Arc<impl AsFd + Send + Sync + 'static>, position: u64, length: u64) -> Self {
         Source { content: Content::File(file, position), length }
     }
 
     /// Creates an upload source from a small object in memory. The caller's memory lease must cover the bytes.
-    pub fn bytes(bytes: impl Into<Bytes>) -> Self {
+    pub(crate) fn bytes(bytes: impl Into<Bytes>) -> Self {
         let bytes = bytes.into();
         Source { length: bytes.len() as u64, content: Content::Bytes(bytes) }
     }

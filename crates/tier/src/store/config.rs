@@ -115,13 +115,8 @@ impl StoreConfig {
     }
 
     /// The kind of the configured remote store.
-    pub fn kind(&self) -> StoreKind {
+    pub(crate) fn kind(&self) -> StoreKind {
         self.kind
-    }
-
-    /// The directory of a `file://` store.
-    pub fn local_root(&self) -> Option<&Path> {
-        (self.kind == StoreKind::File).then_some(&self.path)
     }
 
     fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
@@ -231,7 +226,7 @@ fn split_url(kind: StoreKind, text: &str) -> Result<(String, PathBuf), String> {
 }
 
 /// A URL without its user, password and query, for messages. It need not be well formed.
-pub fn redact_url(url: &str) -> String {
+pub(crate) fn redact_url(url: &str) -> String {
     let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + 3));
     let query = rest.find(['?', '#']);
     // A password may contain any character, so everything up to the last `@` is hidden.

@@ -50,11 +50,10 @@ use attempt::Class;
 use backend::Backend;
 pub use backend::Source;
 pub(crate) use backend::{CacheFile, Fetched};
-pub use config::{StoreConfig, fuzz_store_config, redact_url};
+pub use config::{StoreConfig, fuzz_store_config};
 use error::Failure;
 pub use error::{ConfigError, ErrorKind, StoreError};
 pub use kind::StoreKind;
-pub use options::is_secret_option;
 use plugin::Plugin;
 pub use plugin::PluginConfig;
 
@@ -201,12 +200,6 @@ impl Store {
         error
     }
 
-    /// Writes an object. It is durable when this returns, and is never partly visible. After a failure or a crash,
-    /// [`Store::delete`] of the key removes all that the upload left.
-    pub async fn upload(&self, key: &str, source: Source) -> Result<(), StoreError> {
-        self.upload_in(None, key, source).await
-    }
-
     /// Leases memory for one more concurrent upload, if `pool` has it now and nothing else needs it. Always `None` for a
     /// plug-in, whose uploads use the memory of its child JVM.
     pub fn borrow_upload_slot(&self, pool: &Budget) -> Option<UploadSlot> {
@@ -220,9 +213,10 @@ impl Store {
         Some(UploadSlot(Arc::new(Class::borrowed(lease))))
     }
 
-    /// Uploads an object like [`Store::upload`]. If `slot` is given, the upload uses that concurrency slot and does not wait
+    /// Writes an object. It is durable when this returns, and is never partly visible. After a failure or a crash,
+    /// [`Store::delete`] of the key removes all that the upload left. If `slot` is given, the upload uses that concurrency slot and does not wait
     /// for other uploads.
-    pub async fn upload_in(
+    pub(crate) async fn upload(
         &self,
         slot: Option<&UploadSlot>,
         key: &str,
@@ -237,12 +231,12 @@ impl Store {
     }
 
     /// Deletes an object; a missing one is not an error. Call [`crate::cache::Cache::invalidate`] too.
-    pub async fn delete(&self, key: &str) -> Result<(), StoreError> {
+    pub(crate) async fn delete(&self, key: &str) -> Result<(), StoreError> {
         self.run(key, Request::Delete).await.map(drop)
     }
 
     /// Deletes the directory `prefix` (with or without a final `/`) and all objects below it.
-    pub async fn delete_prefix(&self, prefix: &str) -> Result<(), StoreError> {
+    pub(crate) async fn delete_prefix(&self, prefix: &str) -> Result<(), StoreError> {
         self.run(prefix.strip_suffix('/').unwrap_or(prefix), Request::DeletePrefix).await.map(drop)
     }
 

@@ -132,11 +132,6 @@ fn is_endpoint(url: &url::Url) -> bool {
         && url.fragment().is_none()
 }
 
-/// Whether the value of an option (named without `rsm.config.`) must be hidden. Unknown options count as secret.
-pub fn is_secret_option(name: &str) -> bool {
-    StoreOption::find(name).is_none_or(|option| option.value == Secret)
-}
-
 /// Returns advice for the user about the option `name`, which a remote store of `kind` does not support.
 pub(super) fn advice(name: &str, kind: StoreKind) -> String {
     let name = name.strip_prefix("storage.").unwrap_or(name);

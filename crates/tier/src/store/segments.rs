@@ -50,8 +50,7 @@ impl Store {
                 .await;
         }
         let key = |part| layout::key(&described.partition, &described.segment, part);
-        self.upload_in(slot, &key(Part::Log), Source::file(Arc::new(sealed.log), 0, sealed.size_bytes))
-            .await?;
+        self.upload(slot, &key(Part::Log), Source::file(Arc::new(sealed.log), 0, sealed.size_bytes)).await?;
         for (part, file) in [
             (Part::OffsetIndex, Some(sealed.offset_index)),
             (Part::TimeIndex, Some(sealed.time_index)),
@@ -61,9 +60,9 @@ impl Store {
             let (Some(file), key) = (file, key(part)) else { continue };
             let length =
                 file.metadata().map_err(|error| StoreError::new(ErrorKind::Local, &key, error))?.len();
-            self.upload_in(slot, &key, Source::file(Arc::new(file), 0, length)).await?;
+            self.upload(slot, &key, Source::file(Arc::new(file), 0, length)).await?;
         }
-        self.upload_in(slot, &key(Part::LeaderEpochs), Source::bytes(sealed.leader_epochs.format())).await?;
+        self.upload(slot, &key(Part::LeaderEpochs), Source::bytes(sealed.leader_epochs.format())).await?;
         Ok(None)
     }
 

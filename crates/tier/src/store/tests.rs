@@ -6,6 +6,7 @@ use std::io::Write;
 
 use weir_testkit::eventually;
 
+use super::config::redact_url;
 use super::faulty::{self, Fault};
 use super::*;
 
@@ -32,7 +33,7 @@ pub(super) fn source_of(bytes: &[u8], position: u64, length: u64) -> Source {
 #[test]
 fn a_file_url_names_a_decoded_absolute_directory() {
     let parsed = config(" file:///mnt/my%20tier/ ", &[], &[]).unwrap();
-    assert_eq!(parsed.local_root(), Some(Path::new("/mnt/my tier")));
+    assert_eq!((parsed.kind(), &*parsed.path), (StoreKind::File, Path::new("/mnt/my tier")));
     for url in ["file://mnt/tier", "file:///", "/mnt/tier", "ftp://host/x", "file:///a?b", "file:///a%00", ""]
     {
         assert!(config(url, &[], &[]).is_err(), "{url}");
@@ -107,9 +108,9 @@ async fn a_directory_stores_and_deletes_objects() {
         ErrorKind::Unavailable,
         "the root may be unmounted"
     );
-    store.upload("t-0/x", source_of(b"0123456789", 2, 5)).await.unwrap();
-    store.upload("t-0/empty", Source::bytes(Vec::new())).await.unwrap();
-    store.upload("t-01/y", Source::bytes(vec![7; 200_000])).await.unwrap();
+    store.upload(None, "t-0/x", source_of(b"0123456789", 2, 5)).await.unwrap();
+    store.upload(None, "t-0/empty", Source::bytes(Vec::new())).await.unwrap();
+    store.upload(None, "t-01/y", Source::bytes(vec![7; 200_000])).await.unwrap();
     assert_eq!(fs::read(root.join("t-0/x")).unwrap(), b"23456");
     assert_eq!(store.size("t-0/empty").await, Ok(0));
 
@@ -136,7 +137,10 @@ async fn the_longest_topic_names_get_directories_of_their_own() {
     let (store, ..) = faulty::open(dir.path(), LONG, 0);
     let prefix = |partition: usize| format!("tier/{}-{partition}-UyOmXdhNQm-dAlMjFnnRfA", "t".repeat(249));
     for partition in 0..2 {
-        store.upload(&format!("{}/x", prefix(partition)), Source::bytes(vec![0; partition])).await.unwrap();
+        store
+            .upload(None, &format!("{}/x", prefix(partition)), Source::bytes(vec![0; partition]))
+            .await
+            .unwrap();
     }
     store.delete_prefix(&prefix(0)).await.unwrap();
     assert_eq!(store.size(&format!("{}/x", prefix(1))).await, Ok(1));
@@ -148,7 +152,7 @@ async fn borrowed_slots_upload_beside_the_reserved_ones_while_the_pool_has_memor
     let dir = tempfile::tempdir().unwrap();
     let (store, faults, _) = faulty::open(dir.path(), LONG, 0);
     faults.set(|key| (key == "stall").then_some(Fault::Stall));
-    let stall = |store: Store| async move { store.upload("stall", Source::bytes("abc")).await };
+    let stall = |store: Store| async move { store.upload(None, "stall", Source::bytes("abc")).await };
     let _stalled: tokio::task::JoinSet<_> = (0..4).map(|_| stall(store.clone())).collect();
     eventually("the reserved uploads have started", || {
         faults.requests() == StoreKind::File.reserved_uploads() as u64
@@ -158,7 +162,7 @@ async fn borrowed_slots_upload_beside_the_reserved_ones_while_the_pool_has_memor
     let slots: Vec<_> = std::iter::from_fn(|| store.borrow_upload_slot(&pool)).collect();
     assert_eq!(slots.len(), 3);
     for slot in slots.iter().chain(&slots) {
-        store.upload_in(Some(slot), "x", Source::bytes("abc")).await.unwrap();
+        store.upload(Some(slot), "x", Source::bytes("abc")).await.unwrap();
     }
     drop(slots);
     eventually("the pool is released", || pool.used() == 0).await;
@@ -168,7 +172,7 @@ async fn borrowed_slots_upload_beside_the_reserved_ones_while_the_pool_has_memor
 async fn a_short_source_leaves_no_object() {
     let dir = tempfile::tempdir().unwrap();
     let (store, ..) = faulty::open(dir.path(), LONG, 3);
-    let error = store.upload("x", source_of(b"abc", 0, 4)).await.unwrap_err();
+    let error = store.upload(None, "x", source_of(b"abc", 0, 4)).await.unwrap_err();
     assert_eq!(
         error.to_string(),
         "remote object x hit a local disk error: its source ends after 3 of 4 bytes"
@@ -187,7 +191,7 @@ async fn only_an_unavailable_store_is_retried_and_not_forever() {
     assert_eq!(faults.requests(), 4);
     let mut script = vec![Fault::Unavailable; 2];
     faults.set(move |_| script.pop());
-    store.upload("x", Source::bytes("abc")).await.unwrap();
+    store.upload(None, "x", Source::bytes("abc")).await.unwrap();
 }
 
 #[tokio::test]
@@ -211,7 +215,7 @@ async fn stalled_uploads_and_downloads_do_not_hold_each_other_up() {
             let store = store.clone();
             async move {
                 if is_upload {
-                    store.upload(key, Source::bytes("abc")).await
+                    store.upload(None, key, Source::bytes("abc")).await
                 } else {
                     store.size(key).await.map(drop)
                 }

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use weir_metadata::acl::{Operation, Resource};
+use weir_metadata::acl::Operation;
 use weir_metadata::controller::validate_topic_name;
 use weir_metadata::image::{MetadataImage, resource_type};
 use weir_metadata::properties::{

@@ -96,9 +96,7 @@ async fn with_producer_state<R>(
 
 async fn describe(broker: &Broker, topic: &str, partition_index: i32, most: usize) -> PartitionResponse {
     let producers =
-        match with_producer_state(broker, topic, partition_index, |it| it.active_producers_at_most(most))
-            .await
-        {
+        match with_producer_state(broker, topic, partition_index, |it| it.active_producers(most)).await {
             Ok(producers) => producers,
             Err(code) => {
                 let unknown = broker.replicas.topics.by_name(topic).is_none();

@@ -68,10 +68,12 @@ async fn respond(
     if let Err(code) = permitted {
         return Ok(Err((code, None)));
     }
-    let mut heartbeat = ConsumerHeartbeat::default();
-    heartbeat.api_version = request.version;
-    heartbeat.client_id = request.client_id.clone();
-    heartbeat.client_host = client_host(request.connection.peer.ip());
+    let mut heartbeat = ConsumerHeartbeat {
+        api_version: request.version,
+        client_id: request.client_id.clone(),
+        client_host: client_host(request.connection.peer.ip()),
+        ..ConsumerHeartbeat::default()
+    };
     if asked.member_id.is_empty() {
         heartbeat.fresh_id = uuid::Uuid::new_v4().as_u128();
     }

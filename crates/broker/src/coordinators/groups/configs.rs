@@ -182,39 +182,42 @@ impl GroupConfigs {
     }
 
     pub(super) fn share(&self, group_id: &str) -> ShareSettings {
-        let mut it = ShareSettings::default();
-        it.membership = self.membership(group_id, SHARE_MEMBERSHIP, keys::GROUP_SHARE_MAX_SIZE);
-        it.initialize_retry_ms = self.broker.get(keys::GROUP_SHARE_INITIALIZE_RETRY_INTERVAL_MS);
-        it
+        ShareSettings {
+            membership: self.membership(group_id, SHARE_MEMBERSHIP, keys::GROUP_SHARE_MAX_SIZE),
+            initialize_retry_ms: self.broker.get(keys::GROUP_SHARE_INITIALIZE_RETRY_INTERVAL_MS),
+        }
     }
 
     pub(super) fn streams(&self, group_id: &str) -> StreamsSettings {
-        let mut it = StreamsSettings::default();
-        it.membership = self.membership(group_id, STREAMS_MEMBERSHIP, keys::GROUP_STREAMS_MAX_SIZE);
-        it.initial_rebalance_delay_ms = self.number(group_id, INITIAL_DELAY);
-        it.standby_replicas = self.number(group_id, STANDBY_REPLICAS).max(0) as usize;
-        it.task_offset_interval_ms = self.number(group_id, TASK_OFFSET_INTERVAL);
-        it.acceptable_recovery_lag =
-            (self.stored(resource_type::GROUP, group_id, "streams.acceptable.recovery.lag"))
-                .unwrap_or_else(|| self.broker.get(keys::GROUP_STREAMS_ACCEPTABLE_RECOVERY_LAG));
-        it.rack_aware_tags = match self.text(group_id, "streams.rack.aware.assignment.tags") {
-            Some(tags) => {
-                tags.split(',').map(str::trim).filter(|tag| !tag.is_empty()).map(str::to_owned).collect()
-            }
-            None => self.broker.get(keys::GROUP_STREAMS_RACK_AWARE_ASSIGNMENT_TAGS),
-        };
-        it
+        StreamsSettings {
+            membership: self.membership(group_id, STREAMS_MEMBERSHIP, keys::GROUP_STREAMS_MAX_SIZE),
+            initial_rebalance_delay_ms: self.number(group_id, INITIAL_DELAY),
+            standby_replicas: self.number(group_id, STANDBY_REPLICAS).max(0) as usize,
+            task_offset_interval_ms: self.number(group_id, TASK_OFFSET_INTERVAL),
+            acceptable_recovery_lag: (self.stored(
+                resource_type::GROUP,
+                group_id,
+                "streams.acceptable.recovery.lag",
+            ))
+            .unwrap_or_else(|| self.broker.get(keys::GROUP_STREAMS_ACCEPTABLE_RECOVERY_LAG)),
+            rack_aware_tags: match self.text(group_id, "streams.rack.aware.assignment.tags") {
+                Some(tags) => {
+                    tags.split(',').map(str::trim).filter(|tag| !tag.is_empty()).map(str::to_owned).collect()
+                }
+                None => self.broker.get(keys::GROUP_STREAMS_RACK_AWARE_ASSIGNMENT_TAGS),
+            },
+        }
     }
 
     pub(crate) fn delivery(&self, group_id: &str) -> DeliverySettings {
-        let mut it = DeliverySettings::default();
-        it.lock_duration_ms = self.number(group_id, LOCK_DURATION);
-        it.delivery_limit = self.number(group_id, DELIVERY_LIMIT).try_into().unwrap_or(i16::MAX);
-        it.max_record_locks = self.number(group_id, RECORD_LOCKS).into();
-        it.allows_renewal = !self.is(group_id, "share.renew.acknowledge.enable", "false");
-        it.read_committed = self.is(group_id, "share.isolation.level", "read_committed");
-        it.has_dead_letter_topic = self.dead_letter_topic(group_id).is_some();
-        it
+        DeliverySettings {
+            lock_duration_ms: self.number(group_id, LOCK_DURATION),
+            delivery_limit: self.number(group_id, DELIVERY_LIMIT).try_into().unwrap_or(i16::MAX),
+            max_record_locks: self.number(group_id, RECORD_LOCKS).into(),
+            allows_renewal: !self.is(group_id, "share.renew.acknowledge.enable", "false"),
+            read_committed: self.is(group_id, "share.isolation.level", "read_committed"),
+            has_dead_letter_topic: self.dead_letter_topic(group_id).is_some(),
+        }
     }
 
     pub(crate) fn offset_reset(&self, group_id: &str) -> OffsetReset {

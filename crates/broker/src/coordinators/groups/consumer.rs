@@ -112,16 +112,19 @@ impl ConsumerEnvironment for Consumers {
         };
         let assignment_interval_ms = of_group("consumer.assignment.interval.ms")
             .or_else(|| self.configs.dynamic(keys::GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS.name));
-        let mut settings = ConsumerSettings::default();
-        settings.session_timeout_ms =
-            within(of_group("consumer.session.timeout.ms"), &self.session_timeout_ms);
-        settings.heartbeat_interval_ms =
-            within(of_group("consumer.heartbeat.interval.ms"), &self.heartbeat_interval_ms);
-        settings.assignment_interval_ms = within(assignment_interval_ms, &self.assignment_interval_ms);
-        settings.max_size = self.max_size;
-        settings.assignors = &self.assignors;
-        (settings.allows_upgrade, settings.allows_downgrade) = self.migration_policy;
-        settings
+        let (allows_upgrade, allows_downgrade) = self.migration_policy;
+        ConsumerSettings {
+            session_timeout_ms: within(of_group("consumer.session.timeout.ms"), &self.session_timeout_ms),
+            heartbeat_interval_ms: within(
+                of_group("consumer.heartbeat.interval.ms"),
+                &self.heartbeat_interval_ms,
+            ),
+            assignment_interval_ms: within(assignment_interval_ms, &self.assignment_interval_ms),
+            max_size: self.max_size,
+            assignors: &self.assignors,
+            allows_upgrade,
+            allows_downgrade,
+        }
     }
 
     fn share_settings(&self, group_id: &str) -> ShareSettings {

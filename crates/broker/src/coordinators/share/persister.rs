@@ -170,7 +170,6 @@ async fn call_remote(turn: &Turn<'_>, key: &ShareKey, command: &StateCommand) ->
             state.delivery_complete_count = result.delivery_complete_count;
             result.error_code
         }
-        _ => ErrorCode::INVALID_REQUEST,
     };
     Ok(if code.is_ok() { Ok(state) } else { Err(code) })
 }

@@ -49,7 +49,7 @@ impl Transactions {
         for open_ones in [true, false] {
             for topic in topics.all() {
                 for partition in topic.partitions() {
-                    for producer in partition.active_producers_at_most(usize::MAX) {
+                    for producer in partition.active_producers(usize::MAX) {
                         let is_open = producer.current_txn_start_offset >= 0;
                         if is_open != open_ones || (!is_open && producer.coordinator_epoch < 0) {
                             continue;

@@ -68,12 +68,7 @@ impl Partition {
         let State { leader: Some(leader), subscriptions, .. } = &mut *state else { return Ok(()) };
         let can_catch_up =
             |it: &Follower| backpressure.may_wait_for(it.id()) && is_fetching(subscriptions, it);
-        leader.admit_with_acks(
-            bytes,
-            is_acks_all,
-            self.moment(clock_ms(), backpressure.max_lag_ms),
-            can_catch_up,
-        )
+        leader.admit(bytes, is_acks_all, self.moment(clock_ms(), backpressure.max_lag_ms), can_catch_up)
     }
 
     /// Waits for [`Partition::admit`]. The wait ends when the late followers have caught up, have stopped fetching or have

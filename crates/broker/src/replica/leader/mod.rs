@@ -368,8 +368,7 @@ impl Partition {
         let leader = state.leader.as_mut().filter(|leader| leader.epoch() == epoch);
         let leader = leader.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
         let old_start = leader.follower(position.replica_id).map(|follower| follower.log_start_offset());
-        let has_proposed =
-            leader.fetched_with_log_start(position, at, self.log_start_offset().get(), active_epoch)?;
+        let has_proposed = leader.fetched(position, at, self.log_start_offset().get(), active_epoch)?;
         state.subscribe(position.replica_id, inbox, slot);
         let has_moved = self.advance(&mut state);
         drop(state);

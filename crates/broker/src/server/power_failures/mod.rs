@@ -132,9 +132,11 @@ impl Clients {
     }
 
     fn compact(&mut self, process: &Process, rng: &mut Rng) -> Result<(), Died> {
-        let mut config = CleanerConfig::default();
-        // Tombstones and markers can expire by the next pass.
-        config.delete_retention_ms = if rng.bool() { 0 } else { 60_000 };
+        let config = CleanerConfig {
+            // Tombstones and markers can expire by the next pass.
+            delete_retention_ms: if rng.bool() { 0 } else { 60_000 },
+            ..CleanerConfig::default()
+        };
         for log in process.broker().replicas.logs.logs().iter().filter(|it| it.config().compact) {
             process.expect(log.flush(now_ms()))?;
             let cleaned = process.expect(log.clean(

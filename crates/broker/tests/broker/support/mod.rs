@@ -260,7 +260,7 @@ fn start(runtime: &tokio::runtime::Runtime, dir: &Path, properties: &str) -> (Se
         dir.display()
     );
     let config = BrokerConfig::from_properties(&PropertySet::parse(text.as_bytes()).unwrap()).unwrap().config;
-    let server = runtime.block_on(Server::start(config)).unwrap();
+    let server = runtime.block_on(Server::start(config, false, std::future::pending())).unwrap();
     let address = server.addresses()[0];
     (server, address)
 }

@@ -4,6 +4,7 @@ use weir_coordinator::*;
 use weir_protocol::messages::{ConsumerGroupHeartbeatRequest as Request, ErrorCode};
 
 use super::world::*;
+use crate::copies::Copies;
 
 /// Sends a heartbeat, and returns the member epoch and the assigned partitions from its response.
 fn step(world: &mut World, request: Request) -> (i32, Partitions) {

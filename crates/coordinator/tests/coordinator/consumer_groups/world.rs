@@ -68,9 +68,7 @@ pub(crate) struct World {
 
 /// Kafka's default consumer group settings, except that every change gets a new assignment at once.
 pub(crate) fn settings() -> ConsumerSettings<'static> {
-    let mut settings = ConsumerSettings::default();
-    settings.assignment_interval_ms = 0;
-    settings
+    ConsumerSettings { assignment_interval_ms: 0, ..ConsumerSettings::default() }
 }
 
 impl World {
@@ -208,14 +206,15 @@ impl World {
 
     pub(crate) fn send_heartbeat(&mut self, request: ConsumerGroupHeartbeatRequest) -> (Token, Outcome) {
         let (token, topics) = (self.token(), self.topics());
-        let mut heartbeat = ConsumerHeartbeat::default();
-        heartbeat.resolved_regex =
-            self.shard.regex_to_resolve(self.now_ms, &request, topics.version).map(|regex| {
+        let heartbeat = ConsumerHeartbeat {
+            resolved_regex: self.shard.regex_to_resolve(self.now_ms, &request, topics.version).map(|regex| {
                 let pattern = TopicPattern::compile(&regex).unwrap();
                 let matching = topics.by_name.keys().filter(|name| pattern.matches(name)).cloned();
                 (regex.to_string(), ResolvedRegex::new(matching.collect(), topics.version))
-            });
-        heartbeat.request = request;
+            }),
+            request,
+            ..ConsumerHeartbeat::default()
+        };
         let (outcome, effects) = self.shard.consumer_heartbeat(self.now_ms, token, heartbeat);
         self.absorb(effects);
         (token, outcome)

@@ -12,6 +12,7 @@ use std::collections::HashMap;
 use weir_coordinator::{Command, GroupConfig, GroupError, Limits, Reply, Token};
 use weir_protocol::messages::error_code::ErrorCode;
 
+use crate::copies::Copies;
 use crate::harness::{self, Broker};
 
 const RESPONSES: &str = include_str!("../../fixtures/kafka-4.4.0/answers.txt");

@@ -161,9 +161,10 @@ fn producer_ids_come_in_blocks_that_never_repeat() {
         world.controller().allocate_producer_ids(1, world.epoch + 1).unwrap_err().code,
         ErrorCode::STALE_BROKER_EPOCH
     );
-    let request = AllocateProducerIdsRequest { broker_id: 9, ..Default::default() };
-    let result = world.controller().allocate_producer_ids_request(&request);
-    assert_eq!(result.reply.error_code, ErrorCode::BROKER_ID_NOT_REGISTERED);
+    assert_eq!(
+        world.controller().allocate_producer_ids(9, 0).unwrap_err().code,
+        ErrorCode::BROKER_ID_NOT_REGISTERED
+    );
     let last = ProducerIdsRecord { next_producer_id: i64::MAX - 999, ..Default::default() };
     world.append(&[MetadataRecord::from(last).at_level(21)]);
     let error = world.controller().allocate_producer_ids(1, world.epoch).unwrap_err();

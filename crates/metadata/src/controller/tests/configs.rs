@@ -179,12 +179,16 @@ fn the_older_request_replaces_all_overrides() {
     };
     let request =
         AlterConfigsRequest { resources: vec![resource(&[("segment.ms", "7")])], ..Default::default() };
-    let result = world.controller().alter_configs(&request);
+    let result = world
+        .controller()
+        .change_configs(&crate::controller::to_incremental(request), crate::controller::ConfigMode::Replace);
     assert_eq!(world.commit(result).responses[0].error_code, ErrorCode::NONE);
     assert_eq!(world.topic_config("t", "retention.ms"), None);
     assert_eq!(world.topic_config("t", "segment.ms").as_deref(), Some("7"));
     let twice = AlterConfigsRequest { resources: vec![resource(&[]), resource(&[])], ..Default::default() };
-    let result = world.controller().alter_configs(&twice);
+    let result = world
+        .controller()
+        .change_configs(&crate::controller::to_incremental(twice), crate::controller::ConfigMode::Replace);
     assert!(result.records.is_empty());
     assert!(result.reply.responses.iter().all(|reply| reply.error_code == ErrorCode::INVALID_REQUEST));
 }

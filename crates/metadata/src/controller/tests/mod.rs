@@ -132,7 +132,7 @@ impl World {
             ..Default::default()
         };
         let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-        let result = self.controller().incremental_alter_configs(&request);
+        let result = self.controller().change_configs(&request, crate::controller::ConfigMode::Incremental);
         let reply = self.commit(result);
         let reply = reply.responses.into_iter().next().unwrap();
         (reply.error_code, reply.error_message.unwrap_or_default())

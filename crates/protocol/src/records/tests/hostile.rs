@@ -1,6 +1,7 @@
 //! Corrupt, inconsistent and oversized batches: each gives a clear error of the right kind, within the limits.
 
 use super::*;
+use crate::records::validate::MAX_RECORD_ERRORS;
 
 #[test]
 fn any_flipped_bit_is_noticed() {
@@ -29,11 +30,9 @@ fn damage_outranks_what_the_damaged_bytes_say() {
     batch[HEADER_SIZE_BYTES] = 1;
     let error = check(&batch, &ValidateOptions::default()).unwrap_err();
     assert!(matches!(error, BatchError::Crc { .. }));
-    assert!(error.is_retriable());
     seal(&mut batch);
     let error = check(&batch, &ValidateOptions::default()).unwrap_err();
     assert_eq!(error.kind(), BatchErrorKind::InvalidRecord);
-    assert!(!error.is_retriable());
 }
 
 #[test]

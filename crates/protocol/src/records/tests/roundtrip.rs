@@ -1,6 +1,7 @@
 //! What was built is read back the same, in every codec and however the body is split.
 
 use super::*;
+use crate::records::validate::SHORT_INFLATED_BYTES;
 
 #[test]
 fn every_codec_round_trips_over_any_split() {
@@ -54,7 +55,6 @@ fn a_client_batch_validates_while_it_arrives() {
         let mut validator = BatchValidator::new(&header, &ValidateOptions::default()).unwrap();
         for slice in &body {
             validator.update(slice);
-            assert!(!validator.has_failed());
         }
         assert_eq!(validator.finish(&body, &mut Scratch::new(0)).unwrap(), whole);
     }

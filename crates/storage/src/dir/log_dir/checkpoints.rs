@@ -29,7 +29,7 @@ impl LogDir {
     ///
     /// # Errors
     /// [`StorageError::Io`].
-    pub fn write_checkpoint<'a>(
+    pub(crate) fn write_checkpoint<'a>(
         &self,
         name: &str,
         offsets: impl ExactSizeIterator<Item = (&'a TopicPartition, i64)> + Clone,

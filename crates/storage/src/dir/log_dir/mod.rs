@@ -17,7 +17,7 @@ use weir_protocol::wire::Uuid;
 
 use self::checkpoints::LogStarts;
 pub use self::clean_shutdown::{CLEAN_SHUTDOWN_FILE, parse_clean_shutdown};
-pub use self::lock::LOCK_FILE;
+pub(crate) use self::lock::LOCK_FILE;
 use self::lock::{Lock, acquire, identity};
 pub use self::meta_properties::{META_PROPERTIES, MetaProperties};
 use crate::dir::backlog::RecoveryBacklog;
@@ -82,7 +82,7 @@ impl LogDir {
     /// # Errors
     /// As [`Self::lock`]; [`StorageError::Io`] only at the first startup, or if every directory fails;
     /// [`StorageError::DirNamedTwice`].
-    pub fn lock_all(disk: &Disk, paths: &[PathBuf]) -> Result<Vec<Self>, StorageError> {
+    pub(crate) fn lock_all(disk: &Disk, paths: &[PathBuf]) -> Result<Vec<Self>, StorageError> {
         let is_first = !paths.iter().any(|path| path.join(META_PROPERTIES).exists());
         let mut failure = None;
         let mut dirs = Vec::with_capacity(paths.len());

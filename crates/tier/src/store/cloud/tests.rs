@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, channel};
 use weir_budget::Budget;
 
 use crate::store::tests::{config, source_of};
-use crate::store::{ErrorKind, Store, StoreConfig, is_secret_option};
+use crate::store::{ErrorKind, Store, StoreConfig};
 
 const SECRET: &str = "c2VjcmV0LXNlY3JldC1zZWNyZXQ=";
 
@@ -72,11 +72,6 @@ fn options_are_checked_and_a_wrong_one_gets_advice() {
     }
     assert!(config("s3://tier", &[("s3.region", "a"), ("storage.s3.region", "b")], &[]).is_err());
     assert!(config("s3://minio:9000/tier", &[], &[]).unwrap_err().to_string().contains("must name a bucket"));
-    assert!(
-        is_secret_option("storage.aws.secret.access.key")
-            && is_secret_option("typo")
-            && !is_secret_option("s3.region")
-    );
 }
 
 #[test]
@@ -116,7 +111,7 @@ async fn an_upload_sends_the_bytes_of_its_file_in_one_request() {
     let bytes: Vec<u8> = (0..251).cycle().take(3 << 20).collect();
     for store in stores(&endpoint) {
         for length in [(2 << 20) + 5, 0] {
-            store.upload("x", source_of(&bytes, 7, length)).await.unwrap();
+            store.upload(None, "x", source_of(&bytes, 7, length)).await.unwrap();
             let (head, body) = requests.recv().unwrap();
             assert!(head.starts_with("PUT /tier/p") && head.contains("content-length"), "{head}");
             assert!(body == bytes[7..7 + length as usize], "{store:?}");

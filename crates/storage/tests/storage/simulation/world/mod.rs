@@ -222,8 +222,8 @@ impl World {
             Step::TruncateFully => self.empty_log(end + 3)?,
             Step::Tick => {
                 self.manager().tick(NOW);
-                self.manager().flush_due(NOW);
-                self.manager().run_deletes(std::time::Instant::now());
+                self.manager().flush_due(NOW, &|_| true);
+                crate::common::run_deletes(self.manager(), std::time::Instant::now());
             }
             Step::Space { free_bytes, has_reserve } => self.disk.set_free_bytes(free_bytes, has_reserve),
             Step::CompactOrCopy if self.metadata.settings.is_tiered => {

@@ -44,7 +44,7 @@ impl World {
                 started.map_err(|error| format!("the startup fails: {error}"))?;
                 // A follower may be restarted again before it has reached its leader.
                 if self.metadata.settings.is_replica && random.u8(..4) == 0 {
-                    self.manager().flush_due(NOW);
+                    self.manager().flush_due(NOW, &|_| true);
                     let ended = if random.bool() {
                         self.manager().close(1, NOW)
                     } else {
