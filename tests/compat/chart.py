@@ -7,8 +7,7 @@ from pathlib import Path
 from weirtest.kit import check
 from weirtest.kubernetes import BIN, helm
 
-# The charts of 0.5.0 and 0.6.0 differ from that of 0.4.0 only in their version and in one message.
-RECORDED = [Path(__file__).with_name(f"chart-{it}.json") for it in ("997fa519", "5c4144c3")]
+RECORDED = Path(__file__).with_name("chart.json")
 
 
 def leaves(path, value):

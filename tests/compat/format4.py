@@ -6,7 +6,7 @@ from compat import format2, stored, summary
 from weirtest import batches
 from weirtest.kit import check, equal
 
-RELEASES = ("997fa519", "5c4144c3", "a11d266a", "6c3b4275")
+RELEASES = ("997fa519", "5c4144c3", "a11d266a", "6c3b4275", "4f6cc09e")
 RESERVE = "weir-reserve"
 # Only a directory with this many logs gets a summary. `stored.observe` does not read a topic with such a name.
 FILLER, FILLER_PARTITIONS = "__filler", 1000

@@ -7,7 +7,7 @@ import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
-from compat import format2, format3, format4, stored
+from compat import format2, stored
 from weirtest import batches, tiered
 from weirtest.brokers import BINARY, ROOT, free_port
 from weirtest.cluster import Cluster
@@ -16,8 +16,6 @@ from weirtest.session import Session
 
 EVIDENCE = Path(__file__).resolve().parent / "evidence"
 RECORDED = EVIDENCE.with_name("interface.txt")
-# What each later release added, oldest first.
-ADDED = {it: EVIDENCE.with_name(f"interface-{it}.txt") for it in (format2.RELEASE, format3.RELEASE, *format4.RELEASES)}
 # Programs select the elements of these lists by name.
 NAMED = re.compile(r"\.(terms|budgets)\[\]\.name$|\.checks\[\]\.id$")
 # These depend on what the server is doing at that moment.
@@ -96,8 +94,8 @@ def facts(test):
         yield from (f"{kind} property: {config['name']}" for config in described["resources"][0]["configs"])
 
 
-def added_facts(test):
-    """Facts of the commands and features that later releases added."""
+def admin_facts(test):
+    """Facts of the commands and routes that need a server with users, transactions and tiered topics."""
     state_address = f"127.0.0.1:{free_port()}"
     server = format2.serve(test, stored.unpack(test, f"{format2.RELEASE}-clean"), {"http.state.listener": state_address})
     format2.observe(test, server)

@@ -1,7 +1,6 @@
 """`PYTHONPATH=tests python3 -m compat.record_chart CHART` records the effect of every value of the released chart in that directory.
 
-It writes the last file of `chart.RECORDED`, so add the release there first. It pins only what some value changes, so the rest of
-the manifests may change."""
+It replaces chart.json. It pins only what some value changes, so the rest of the manifests may change."""
 
 import json
 import re
@@ -79,7 +78,7 @@ def record(test, released):
     for name, facts in found.items():
         present = facts - (set.intersection(*found.values()) if name == "defaults" else defaults)
         recorded[name] = {"values": cases[name], "present": sorted(present | facts & objects), "absent": sorted((defaults | objects) - facts)}
-    chart.RECORDED[-1].write_text(json.dumps(recorded, indent=1) + "\n")
+    chart.RECORDED.write_text(json.dumps(recorded, indent=1) + "\n")
 
 
 with tempfile.TemporaryDirectory() as scratch:

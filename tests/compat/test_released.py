@@ -1,4 +1,4 @@
-"""The two compatibility promises: released data opens whole, and programs written against the release keep working."""
+"""The two compatibility promises: released data opens whole, and programs that follow the manual of the last release keep working."""
 
 import json
 import re
@@ -32,7 +32,7 @@ def check_state(state, expected):
 
 def recorded_facts(*kinds):
     """The facts of these kinds; without one, those of a plain standalone server."""
-    lines = "".join(file.read_text() for file in (interface.RECORDED, *interface.ADDED.values())).splitlines()
+    lines = interface.RECORDED.read_text().splitlines()
     return [line for line in lines if (line.startswith(kinds) if kinds else not line.startswith(KINDS))]
 
 
@@ -204,5 +204,5 @@ def test_nothing_is_removed_from_the_agent(test):
 
 def test_nothing_is_removed(test):
     recorded = recorded_facts()
-    check_facts(recorded, [*interface.facts(test), *interface.added_facts(test)])
+    check_facts(recorded, [*interface.facts(test), *interface.admin_facts(test)])
     test.prove(f"{len(recorded)} facts about flags, exit codes, JSON fields, properties, routes and metrics hold")

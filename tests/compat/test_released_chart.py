@@ -10,9 +10,8 @@ from weirtest.kit import check
 
 
 @pytest.mark.external
-@pytest.mark.parametrize("recorded", chart.RECORDED, ids=lambda it: it.stem)
-def test_every_released_value_is_accepted_and_has_its_effect(test, recorded):
-    for name, case in json.loads(recorded.read_text()).items():
+def test_every_released_value_is_accepted_and_has_its_effect(test):
+    for name, case in json.loads(chart.RECORDED.read_text()).items():
         facts = chart.facts(test, CHART, case["values"])
         wrong = [*(f"missing: {it}" for it in case["present"] if it not in facts), *(f"unwanted: {it}" for it in case["absent"] if it in facts)]
         check(not wrong, "\n".join([f"in the case '{name}':", *wrong]))
