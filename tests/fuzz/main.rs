@@ -41,7 +41,6 @@ entries! {
     weir_doctor::fuzz::fuzz_server_properties,
     weir_doctor::fuzz::fuzz_broker_log,
     weir_doctor::fuzz::fuzz_gc_log,
-    weir_doctor::fuzz::fuzz_evidence,
     weir_doctor::fuzz::fuzz_heap_dump,
     weir_doctor::fuzz::fuzz_bundle,
     weir_metadata::fuzz::fuzz_metadata_record,

@@ -124,7 +124,7 @@ enum Command {
 
 /// Replaces the terminal control characters in `message`, because it may contain untrusted file names.
 fn harmless(message: &str) -> String {
-    message.split('\n').map(weir_doctor::report::plain).collect::<Vec<_>>().join("\n")
+    message.split('\n').map(weir_doctor::terminal::plain).collect::<Vec<_>>().join("\n")
 }
 
 fn parse_arguments() -> Arguments {

@@ -6,7 +6,9 @@
 use std::fmt::Write as _;
 
 use crate::evidence::Metric;
-use crate::findings::{Facts, Language, LimitReason, Text, exact, human, text};
+use crate::format::{exact, human};
+use crate::language::{Language, Text, text};
+use crate::model::{Facts, LimitReason};
 
 /// The JMX exporter's default selector for the bytes used in the direct buffer pool.
 const USED: &str = "jvm_buffer_pool_used_bytes{pool=\"direct\"}";
@@ -239,10 +241,7 @@ mod tests {
     use crate::evidence::Evidence;
 
     fn of(texts: &[&str], limit: Option<u64>) -> String {
-        let mut evidence = Evidence::default();
-        for text in texts {
-            evidence.read(Path::new("x"), text.as_bytes());
-        }
+        let evidence = crate::findings::tests::bundle(texts).evidence;
         let facts = Facts::of(&evidence, &[]);
         let text = rules(&facts, limit, Language::English);
         let chinese = rules(&facts, limit, Language::Chinese);

@@ -1,10 +1,8 @@
 //! Formats numbers for reports. A size is shown as exact bytes with thousands separators, and beside that in a binary unit
 //! such as MiB.
 
-pub(crate) use self::{bytes as exact, size as human};
-
 /// Formats a number with its digits in groups of three.
-pub fn bytes(value: u64) -> String {
+pub fn exact(value: u64) -> String {
     let digits = value.to_string();
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);
     for (index, digit) in digits.chars().enumerate() {
@@ -23,11 +21,11 @@ pub(crate) fn signed(value: i128) -> String {
         ..0 => "-",
         _ => "+",
     };
-    format!("{sign}{}", bytes(u64::try_from(value.unsigned_abs()).unwrap_or(u64::MAX)))
+    format!("{sign}{}", exact(u64::try_from(value.unsigned_abs()).unwrap_or(u64::MAX)))
 }
 
 /// Formats a size in the largest binary unit in which it is at least 1.
-pub fn size(value: u64) -> String {
+pub fn human(value: u64) -> String {
     size_with_decimals(value, 2)
 }
 
@@ -70,14 +68,14 @@ mod tests {
 
     #[test]
     fn numbers_are_exact_and_units_are_binary() {
-        assert_eq!(bytes(0), "0");
-        assert_eq!(bytes(999), "999");
-        assert_eq!(bytes(1_000), "1,000");
-        assert_eq!(bytes(5_767_168_000), "5,767,168,000");
-        assert_eq!(size(5_767_168_000), "5.37 GiB");
-        assert_eq!(size(1_023), "1023 B");
-        assert_eq!(size(1 << 20), "1.00 MiB");
-        assert_eq!(size(u64::MAX), "16777216.00 TiB");
+        assert_eq!(exact(0), "0");
+        assert_eq!(exact(999), "999");
+        assert_eq!(exact(1_000), "1,000");
+        assert_eq!(exact(5_767_168_000), "5,767,168,000");
+        assert_eq!(human(5_767_168_000), "5.37 GiB");
+        assert_eq!(human(1_023), "1023 B");
+        assert_eq!(human(1 << 20), "1.00 MiB");
+        assert_eq!(human(u64::MAX), "16777216.00 TiB");
         assert_eq!([signed(-1_234), signed(0), signed(5)], ["-1,234", "0", "+5"]);
         assert_eq!(moment(1_796_040_153_604), "2026-11-30 12:02:33 UTC");
         assert_eq!(moment(951_782_400_000), "2000-02-29 00:00:00 UTC");

@@ -4,11 +4,14 @@
 use std::path::Path;
 
 use crate::account::{Account, Class};
-use crate::evidence::{self, Evidence, MAX_PROBLEMS, Problem};
-use crate::findings::{self, Facts, Language, Layout};
+use crate::diagnosis::{self, Diagnosis};
+use crate::evidence::{self, Bundle, MAX_PROBLEMS, Problem};
 use crate::heap::{Heap, Options, Progress};
 use crate::hprof::Origin;
-use crate::{alerts, compare, report, verify};
+use crate::language::Language;
+use crate::model::Dump;
+use crate::terminal::Layout;
+use crate::{alerts, compare, findings, report, verify};
 
 /// Checks that problems stay bounded and contain no terminal control characters.
 fn check(problems: &[Problem]) {
@@ -60,50 +63,47 @@ entries! {
     fuzz_gc_log: GcLogParser;
 }
 
-/// Fuzzes a file of any kind through recognition, parsing and all rules, and checks that the output has no terminal control
-/// characters.
-pub fn fuzz_evidence(data: &[u8]) {
-    let mut evidence = Evidence::default();
-    evidence.read(Path::new("fuzz"), data);
-    assert_eq!(evidence.files.len(), 1);
-    for file in &evidence.files {
-        check(&file.problems);
-    }
-    let found = findings::diagnose(&evidence, &[]);
-    let facts = Facts::of(&evidence, &[]);
-    let verification = verify::verify(&facts, &verify::Options { since_ms: Some(0), ..Default::default() });
-    // Comparing the evidence with itself must show no difference.
-    let comparison = compare::compare(&compare::Side::of(&evidence, &[]), &compare::Side::of(&evidence, &[]));
+/// Fuzzes the whole doctor: reads any input, including archives and mixed reports, and writes every kind of report.
+pub fn fuzz_bundle(data: &[u8]) {
+    let bundle = Bundle::of_readers([("fuzz", data)]);
+    bundle.evidence().files.iter().for_each(|file| check(&file.problems));
+    check_reports(
+        &bundle,
+        &[],
+        if data.len().is_multiple_of(2) { Language::English } else { Language::Chinese },
+    );
+}
+
+/// Checks that every kind of report is safe to display, and that the evidence does not differ from itself.
+fn check_reports(bundle: &Bundle, dumps: &[Dump<'_>], language: Language) {
+    let diagnosis = Diagnosis::of(bundle, dumps);
+    assert!(diagnosis.headline.cure.as_ref().is_none_or(|cure| diagnosis.fixes.first() == Some(cure)));
+    assert!(diagnosis.fixes.iter().skip(1).is_sorted_by(|one, next| one.frees_bytes >= next.frees_bytes));
+    let verification =
+        diagnosis::verify(bundle, dumps, &verify::Options { since_ms: Some(0), ..Default::default() });
+    let side = compare::Side::of(bundle, dumps);
+    let comparison = compare::compare(&side, &side);
     assert!(
         comparison.figures.iter().all(|figure| figure.pair.change() == 0) && comparison.settings.is_empty()
     );
-    for language in [Language::English, Language::Chinese] {
-        let layout = Layout { width: 80, colour: false, language };
-        let text = verify::verification_text(&verification, layout)
-            + &compare::comparison_text(&comparison, layout)
-            + &alerts::rules(&facts, None, language);
+    assert!(comparison.groups.iter().all(|group| group.sum_bytes.change() == 0));
+    let layout = Layout { width: 80, colour: false, language };
+    let texts = [
+        diagnosis.brief_text(layout),
+        diagnosis.summary_text(layout),
+        diagnosis.findings_text(layout),
+        findings::evidence_text(bundle.evidence(), layout),
+        verify::verification_text(&verification, layout),
+        compare::comparison_text(&comparison, layout),
+        alerts::rules(&side.facts, None, language),
+    ];
+    for text in texts.into_iter().chain(dumps.iter().map(|dump| diagnosis.dump_text(dump, layout))) {
         assert!(text.chars().all(|c| c == '\n' || !c.is_control()), "a terminal would obey: {text:?}");
-        assert!(verification.to_json(language).is_object());
-        assert!(compare::comparison_json(&comparison, language).is_object());
-        let text = findings::evidence_text(&evidence, layout) + &findings::findings_text(&found, layout);
-        assert!(text.chars().all(|c| c == '\n' || !c.is_control()), "a terminal would obey: {text:?}");
-        for finding in &found {
-            assert!(finding.to_json(language).is_object());
-        }
-        check_page(&report::html(&evidence, &[], &found, language));
     }
-}
-
-/// Fuzzes the whole doctor: reads any input, including archives and mixed reports, diagnoses it and renders the report.
-pub fn fuzz_bundle(data: &[u8]) {
-    let bundle = evidence::Bundle::of_reader(Path::new("fuzz"), data);
-    bundle.evidence().files.iter().for_each(|file| check(&file.problems));
-    let diagnosis = crate::diagnosis::Diagnosis::of(&bundle, &[]);
-    let text = diagnosis.summary_text(Layout::default()) + &diagnosis.findings_text(Layout::default());
-    assert!(text.chars().all(|c| c == '\n' || !c.is_control()), "a terminal would obey: {text:?}");
-    assert!(diagnosis.headline.cure.as_ref().is_none_or(|cure| diagnosis.fixes.first() == Some(cure)));
-    assert!(diagnosis.fixes.iter().skip(1).is_sorted_by(|one, next| one.frees_bytes >= next.frees_bytes));
-    check_page(&diagnosis.html(bundle.evidence(), &[], Language::English));
+    assert!(verification.to_json(language).is_object());
+    assert!(compare::comparison_json(&comparison, language).is_object());
+    assert!(diagnosis.findings.iter().all(|finding| finding.to_json(language).is_object()));
+    check_page(&diagnosis.html(bundle.evidence(), dumps, language));
 }
 
 /// Checks that evidence has not become markup in a page.
@@ -114,45 +114,31 @@ fn check_page(page: &str) {
     }
 }
 
-/// Checks that no byte of the heap is attributed to two holders, and that the report of the holders is safe to display.
-fn check_holders(origin: &Origin, heap: &Heap) {
-    let mut bundle = evidence::Bundle::default();
-    bundle.heaps.extend(crate::graph::analyze(origin, heap, |_| true, &Progress::default(), &|_| ()));
-    for holders in bundle.heaps.iter().flat_map(|heap| &heap.holders) {
-        assert!(holders.largest.iter().map(|holder| holder.bytes).sum::<u64>() <= holders.live_bytes);
-        assert!(holders.largest.iter().all(|holder| holder.retained_bytes <= holder.bytes));
-    }
-    let diagnosis = crate::diagnosis::Diagnosis::of(&bundle, &[]);
-    let text = diagnosis.summary_text(Layout::default()) + &diagnosis.findings_text(Layout::default());
-    assert!(text.chars().all(|c| c == '\n' || !c.is_control()), "a terminal would obey: {text:?}");
-    check_page(&diagnosis.html(bundle.evidence(), &[], Language::English));
-}
-
 /// A heap dump, plain or gzip: read, accounted for and reported. The sums must agree with each other, whatever it is.
 pub fn fuzz_heap_dump(data: &[u8]) {
     let origin = Origin::of_bytes(Path::new("fuzz"), data.to_vec());
     let options = Options { threads: 1, limit_bytes: 1 << 20, ..Options::default() };
-    let Ok(heap) = Heap::read_origin(&origin, &options, &Progress::default()) else { return };
-    check_holders(&origin, &heap);
+    let Ok(heap) = Heap::read(&origin, &options, &Progress::default()) else { return };
+    let mut bundle = Bundle::default();
+    bundle.heaps.extend(crate::graph::analyze(&origin, &heap, |_| true, &Progress::default(), &|_| ()));
+    for holders in bundle.heaps.iter().flat_map(|heap| &heap.holders) {
+        assert!(holders.largest.iter().map(|holder| holder.bytes).sum::<u64>() <= holders.live_bytes);
+        assert!(holders.largest.iter().all(|holder| holder.retained_bytes <= holder.bytes));
+    }
     let account = Account::of(&heap);
     let lines: u64 = account.lines.iter().map(|line| line.sum.count).sum();
     assert_eq!(lines, heap.allocations.len() as u64);
     let temporary = account.sum(Class::Cached).count + account.sum(Class::InFlight).count;
     assert_eq!(account.groups.iter().map(|group| group.buffers).sum::<u64>(), temporary);
-    let evidence = Evidence::default();
-    let dump = findings::Dump { path: Path::new("fuzz"), heap: &heap, account: &account };
-    let side = compare::Side::of(&evidence, &[dump]);
-    let comparison = compare::compare(&side, &side);
-    assert!(comparison.groups.iter().all(|group| group.sum_bytes.change() == 0));
-    verify::verify(&side.facts, &verify::Options::default());
-    let layout = Layout { width: 80, colour: false, language: Language::English };
-    let text = compare::comparison_text(&comparison, layout);
-    assert!(text.chars().all(|c| c == '\n' || !c.is_control()), "a terminal would obey: {text:?}");
-    let text = report::text(&heap, &account, layout);
-    assert!(text.chars().all(|c| c == '\n' || !c.is_control()), "a terminal would obey: {text:?}");
-    assert!(report::json(&heap, &account, Language::English).is_object());
-    let dump = findings::Dump { path: Path::new("fuzz"), heap: &heap, account: &account };
-    check_page(&report::html(&evidence, &[dump], &[], Language::Chinese));
+    assert!(
+        serde_json::to_value(report::Json { heap: &heap, account: &account, language: Language::English })
+            .is_ok()
+    );
+    check_reports(
+        &bundle,
+        &[Dump { path: Path::new("fuzz"), heap: &heap, account: &account }],
+        Language::Chinese,
+    );
 }
 
 #[cfg(test)]
@@ -161,7 +147,7 @@ mod tests {
 
     type Entry = (&'static str, fn(&[u8]));
 
-    const ENTRIES: [Entry; 17] = [
+    const ENTRIES: [Entry; 16] = [
         ("bundle", fuzz_bundle),
         ("vm_flags", fuzz_vm_flags),
         ("vm_command_line", fuzz_vm_command_line),
@@ -177,7 +163,6 @@ mod tests {
         ("server_properties", fuzz_server_properties),
         ("broker_log", fuzz_broker_log),
         ("gc_log", fuzz_gc_log),
-        ("evidence", fuzz_evidence),
         ("heap_dump", fuzz_heap_dump),
     ];
 

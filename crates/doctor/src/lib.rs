@@ -4,7 +4,6 @@
 //! Evidence is only read. Everything here is synchronous; nothing prints.
 
 pub mod account;
-pub mod agent;
 pub mod alerts;
 mod catalog;
 mod causes;
@@ -13,20 +12,21 @@ pub mod diagnosis;
 mod error;
 pub mod evidence;
 pub mod findings;
-mod fixes;
-mod format;
+pub mod fixes;
+pub mod format;
 pub mod fuzz;
 pub mod graph;
 pub mod heap;
 pub mod hprof;
 pub mod jvm_plan;
 pub mod language;
-mod model;
+pub mod model;
 mod pattern;
 pub mod report;
 pub mod secrets;
 mod temporary;
-mod terminal;
+pub mod terminal;
 pub mod verify;
 
+pub use catalog::names::affects_memory;
 pub use error::DoctorError;

@@ -12,8 +12,7 @@ use std::path::Path;
 use weir_budget::{CountingAllocator, allocated_bytes, peak_allocated_bytes, reset_peaks};
 use weir_doctor::account::{Account, Class};
 use weir_doctor::diagnosis::Diagnosis;
-use weir_doctor::evidence::Bundle;
-use weir_doctor::graph::{Scope, read_dump};
+use weir_doctor::evidence::{Bundle, Scope};
 use weir_doctor::heap::{Heap, Options, Progress};
 use weir_testkit::WithoutHarness;
 use writer::{CACHED, GARBAGE, IN_FLIGHT, LEAKED, Shape, Value, Writer, broker};
@@ -92,7 +91,7 @@ fn a_hostile_dump_costs_a_fixed_sum(options: &Options) {
     std::fs::write(&path, hostile()).unwrap();
     let at_start = allocated_bytes();
     reset_peaks();
-    let heap = Heap::read(&path, options, &Progress::default()).unwrap();
+    let heap = Heap::read(&Origin::open(&path).unwrap(), options, &Progress::default()).unwrap();
     let peak = peak_allocated_bytes() - at_start;
     assert!(heap.condition.overflow && !heap.condition.is_complete(), "{:?}", heap.condition);
     assert!(peak < HOSTILE_BYTES, "{peak} bytes");
@@ -104,15 +103,15 @@ fn holders(path: &Path) -> (serde_json::Value, u64) {
     let at_start = allocated_bytes();
     reset_peaks();
     let mut bundle = Bundle::collect(&[path.to_path_buf()]).unwrap();
-    read_dump(
-        &mut bundle,
-        0,
-        &Options { threads: 2, ..Options::default() },
-        Scope::All,
-        &Progress::default(),
-        &|_| (),
-    )
-    .unwrap();
+    bundle
+        .read_dump(
+            0,
+            &Options { threads: 2, ..Options::default() },
+            Scope::All,
+            &Progress::default(),
+            &|_| (),
+        )
+        .unwrap();
     let peak = peak_allocated_bytes() - at_start;
     (Diagnosis::of(&bundle, &[]).heaps_json(Default::default())[0].take(), peak)
 }
@@ -193,7 +192,7 @@ fn tens_of_thousands_of_buffers_cost_some_hundred_bytes_each() {
     let options = Options { threads: 2, ..Options::default() };
     let at_start = allocated_bytes();
     reset_peaks();
-    let heap = Heap::read(&path, &options, &Progress::default()).unwrap();
+    let heap = Heap::read(&Origin::open(&path).unwrap(), &options, &Progress::default()).unwrap();
     let account = Account::of(&heap);
     let peak = peak_allocated_bytes() - at_start;
 

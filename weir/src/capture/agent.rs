@@ -7,9 +7,9 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-use weir_doctor::agent::STATUS_HEADER;
-use weir_doctor::report::plain;
+use weir_doctor::evidence::STATUS_HEADER;
 use weir_doctor::secrets::redact;
+use weir_doctor::terminal::plain;
 use weir_metadata::properties::PropertySet;
 
 use super::Target;

@@ -5,8 +5,8 @@ use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
 use weir_client::{Admin, ClientConfig, ConfigEntry, ConfigResource, Result};
-use weir_doctor::evidence::affects_memory;
-use weir_doctor::report::plain;
+use weir_doctor::affects_memory;
+use weir_doctor::terminal::plain;
 
 use crate::commands::connection::block_on;
 

@@ -95,7 +95,7 @@ fn machine(pid: u32, maps: usize) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use weir_doctor::evidence::{Evidence, FileKind};
+    use weir_doctor::evidence::{Bundle, FileKind};
 
     #[test]
     fn what_is_collected_is_understood() {
@@ -109,12 +109,11 @@ mod tests {
             node_id: None,
             log_dirs: Vec::new(),
         };
-        let mut evidence = Evidence::default();
-        for (name, text) in texts(&own) {
-            // A kernel may be built without one of the files that the capture reads.
-            let Ok(text) = text else { continue };
-            evidence.read(Path::new(name), text.as_bytes());
-        }
+        // A kernel may be built without one of the files that the capture reads.
+        let texts =
+            texts(&own).into_iter().filter_map(|(name, text)| Some((name, std::io::Cursor::new(text.ok()?))));
+        let bundle = Bundle::of_readers(texts);
+        let evidence = bundle.evidence();
         for file in &evidence.files {
             assert_eq!(
                 (file.kinds.as_slice(), file.problems.as_slice()),

@@ -29,7 +29,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use weir_client::ClientConfig;
-use weir_doctor::evidence::{CAPTURE_FAILED, Evidence};
+use weir_doctor::evidence::{Bundle, CAPTURE_FAILED};
 
 pub(crate) use place::Place;
 pub(crate) use target::Target;
@@ -207,13 +207,12 @@ impl<'t> Capture<'t> {
         let began = Instant::now();
         let outcome = jcmd::call(&self.jcmd, self.target, question.words, self.timeout).and_then(|output| {
             if question.file == "GC.heap_info.txt" {
-                let mut evidence = Evidence::default();
-                evidence.read(Path::new(question.file), output.as_bytes());
-                self.heap_bytes =
-                    evidence.heap_infos.first().and_then(|info| info.value.used).map(|(bytes, _)| bytes);
+                let bundle = Bundle::of_readers([(question.file, output.as_bytes())]);
+                let info = bundle.evidence().heap_infos.first();
+                self.heap_bytes = info.and_then(|info| info.value.used).map(|(bytes, _)| bytes);
             }
             self.has_agent = question.file == "VM.system_properties.txt"
-                && output.contains(weir_doctor::agent::WINDOW_PROPERTY);
+                && output.contains(weir_doctor::model::agent::WINDOW_PROPERTY);
             self.write(question.file, &secrets::jvm(question.words[0], &output)?)
         });
         self.note(question.file, question.words, began, outcome)

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 
-use weir_doctor::findings::{exact, human};
+use weir_doctor::format::{exact, human};
 
 use super::folder::Folder;
 use super::target::Target;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use weir_doctor::report::plain;
 use weir_doctor::secrets::{REDACTED, is_harmless, redact};
+use weir_doctor::terminal::plain;
 use weir_metadata::properties::PropertySet;
 
 /// A copy of a properties file without comments and possible secrets.

@@ -9,7 +9,7 @@ use clap::Args;
 use clap::error::ErrorKind;
 use serde_json::Value;
 use weir_client::{Admin, ClientConfig, ConsumerConfig, IsolationLevel, OffsetReset};
-use weir_doctor::report::plain;
+use weir_doctor::terminal::plain;
 
 use super::connection::{ConnectionArgs, block_on};
 use super::print;

@@ -194,7 +194,7 @@ pub(crate) fn read_text(path: &Path, limit_bytes: u64) -> Result<String, String>
 /// Writes one line to standard error.
 pub(crate) fn warn(message: &str) {
     // A warning that cannot be written must not fail the command.
-    let _ = writeln!(io::stderr(), "weir: warning: {}", weir_doctor::report::plain(message));
+    let _ = writeln!(io::stderr(), "weir: warning: {}", weir_doctor::terminal::plain(message));
 }
 
 /// Runs `future` on a single-threaded runtime.

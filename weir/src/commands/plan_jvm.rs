@@ -4,12 +4,10 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Args;
-use weir_doctor::agent;
 use weir_doctor::evidence::{Bundle, Problem};
-use weir_doctor::findings::{Facts, LimitReason, exact};
-use weir_doctor::jvm_plan::{
-    JvmInputs, WhatIf, assumptions, invalid_settings, json, jvm_plan, plan_text_with_window,
-};
+use weir_doctor::format::exact;
+use weir_doctor::jvm_plan::{JvmInputs, WhatIf, assumptions, invalid_settings, json, jvm_plan, plan_text};
+use weir_doctor::model::{Facts, LimitReason, agent};
 
 use super::doctor::{Lang, layout};
 use super::print;
@@ -162,14 +160,11 @@ pub(crate) fn run(
     }
     let assumed = assumptions(&what_if.properties);
     if as_json {
-        let mut report = json(&plan, &problems, language);
-        report["assumed"] = assumed.iter().map(|text| text.get(language)).collect();
-        report["window_bytes"] = window_bytes.into();
-        report["has_margin"] = plan.has_margin_with(window_bytes).into();
+        let report = json(&plan, window_bytes, &problems, &assumed, language);
         print(&format!("{report:#}\n"))?;
     } else {
         problems.extend(window_bytes.map(|_| Problem { line: 0, text: agent::heap_caution() }));
-        print(&plan_text_with_window(
+        print(&plan_text(
             &plan,
             window_bytes,
             &problems,

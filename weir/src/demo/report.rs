@@ -42,7 +42,7 @@ pub(crate) struct Report {
 
 /// Formats `bytes` in the largest unit in which the value is at least 1.
 pub(super) fn size(bytes: u64) -> String {
-    weir_doctor::report::size_with_decimals(bytes, 1)
+    weir_doctor::format::size_with_decimals(bytes, 1)
 }
 
 fn time(duration: Duration) -> String {

@@ -1,7 +1,7 @@
 //! Describes a holder of the heap in sentences: its size, its measured facts, and the threads that drain it.
 
 use crate::catalog::condition::Condition;
-use crate::format::{bytes, percent, size};
+use crate::format::{exact, human, percent};
 use crate::graph::{Clients, FailedThread, Holder, OnStack, SourceKind, Sources, Workers, short, short_step};
 use crate::heap::naming::is_jdk;
 use crate::language::{Text, text};
@@ -32,7 +32,7 @@ pub(crate) fn describe(holder: &Holder, live_bytes: u64) -> Text {
         (None, _) => field.into(),
     };
     let entries = holder.entries.as_ref().map_or(Text::verbatim(""), |(class, count)| {
-        let count = bytes(*count);
+        let count = exact(*count);
         match short(class) {
             "Selector" => text!(" in {count} clients", "，共 {count} 个客户端"),
             class => text!(" in {count} × {class}", "，含 {count} 个 {class}"),
@@ -41,7 +41,7 @@ pub(crate) fn describe(holder: &Holder, live_bytes: u64) -> Text {
     text!(
         "{field} holds {size} ({share} % of the live heap){entries}",
         "{field} 持有 {size}（存活对象的 {share} %）{entries}",
-        size = size(holder.bytes),
+        size = human(holder.bytes),
         share = percent(holder.bytes, live_bytes);
         field, entries
     )
@@ -96,7 +96,7 @@ fn descent(holder: &Holder) -> Option<Text> {
     Some(text!(
         "{entry} has most of the bytes: {count} × {class} in {field}.",
         "{entry}占了大部分字节：{field} 中的 {count} 个 {class}。",
-        count = bytes(inner.count),
+        count = exact(inner.count),
         class = short(&inner.class),
         field = short_step(&inner.field); entry
     ))
@@ -111,13 +111,13 @@ fn nested(holder: &Holder) -> Option<Text> {
         "每个 {outer} 之下的 {field} 约有 {each} 个 {class}。",
         outer = short(&outer.class),
         field = short_step(&inner.field),
-        each = bytes(inner.each),
+        each = exact(inner.each),
         class = short(&inner.class)
     ))
 }
 
 fn clients(clients: &Clients) -> Option<Text> {
-    let (open, closed) = (bytes(clients.open), bytes(clients.closed));
+    let (open, closed) = (exact(clients.open), exact(clients.closed));
     let state = text!(
         "It has {open} open and {closed} closed clients",
         "其中的客户端有 {open} 个打开、{closed} 个已关闭"
@@ -165,7 +165,7 @@ pub(crate) fn working_on(thread: &FailedThread) -> Option<Text> {
     let names = (!names.is_empty())
         .then(|| Text::join(&names, ", ", "、"))
         .map(|names| text!("the {names}", "{names}"; names));
-    let record = thread.record.map(|(record_bytes, place)| match (size(record_bytes), place) {
+    let record = thread.record.map(|(record_bytes, place)| match (human(record_bytes), place) {
         (size, Some([partition, offset])) => text!(
             "a record of {size} (partition {partition}, offset {offset})",
             "一条 {size} 的记录（分区 {partition}，位移 {offset}）"
@@ -247,9 +247,9 @@ fn main_source(sources: &Sources) -> Option<Text> {
 pub(crate) fn sources(sources: &Sources) -> Text {
     let largest = sources.largest.iter();
     let list: Vec<_> = largest
-        .map(|source| format!("\"{}\" ({}, {})", source.name, bytes(source.entries), size(source.bytes)))
+        .map(|source| format!("\"{}\" ({}, {})", source.name, exact(source.entries), human(source.bytes)))
         .collect();
-    let (kind, count, list) = (source_kind(sources.kind).1, bytes(sources.examined), list.join(", "));
+    let (kind, count, list) = (source_kind(sources.kind).1, exact(sources.examined), list.join(", "));
     if sources.is_sample {
         return text!("A sample of {count} entries by {kind}: {list}.", "{count} 个条目的样本按{kind}划分：{list}。"; kind);
     }

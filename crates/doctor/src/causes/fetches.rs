@@ -1,7 +1,6 @@
 //! The most that a consumer's fetches can hold: min(brokers × fetch.max.bytes, partitions × max.partition.fetch.bytes).
 
-use crate::catalog::CONSUMER_LIMIT;
-use crate::evidence::Gauge;
+use crate::catalog::{CONSUMER_LIMIT, Gauge};
 use crate::language::{Text, text};
 use crate::model::{Model, Proof, agent};
 

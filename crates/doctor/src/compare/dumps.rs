@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Comparison, Gap, Group, Holder, Kind, Pair, Side, Thread, lacking};
 use crate::account::{Class, Holds};
-use crate::findings::{Dump, text};
 use crate::heap::{Allocation, Books, Held};
+use crate::language::text;
+use crate::model::Dump;
 
 /// The name shown for a mapped file whose name is not in the dump.
 const NAMELESS: &str = "?";

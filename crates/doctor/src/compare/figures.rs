@@ -3,7 +3,9 @@
 
 use super::{Comparison, Figure, Gap, Pair, Side, lacking};
 use crate::evidence::{Details, MemoryKind, Metric};
-use crate::findings::{Cited, Model, Text, exact, text};
+use crate::format::exact;
+use crate::language::{Text, text};
+use crate::model::{Cited, Model};
 
 type Of = fn(&Side<'_>) -> Option<Cited<u64>>;
 

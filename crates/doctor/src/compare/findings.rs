@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use super::{Comparison, Fate, RuleChange, Side};
 use crate::evidence::FileKind;
-use crate::findings::{Finding, Severity, Text};
+use crate::findings::{Finding, Severity};
+use crate::language::Text;
 
 pub(super) fn compare(before: &Side<'_>, after: &Side<'_>, comparison: &mut Comparison) {
     let mut rules: BTreeMap<&'static str, [Vec<&Finding>; 2]> = BTreeMap::new();

@@ -7,13 +7,14 @@ use serde_json::{Value, json};
 use super::sections::{ROWS, changed, headline, sections, text_of};
 use super::{Comparison, Pair};
 use crate::evidence::{Bundle, Evidence};
-use crate::findings::{Layout, human};
+use crate::format::human;
 use crate::graph::{Holders, short_step};
 use crate::language::{Language, Text, text};
 use crate::report::model::{Block, Chart, Section};
 use crate::report::sections_html;
+use crate::terminal::Layout;
 
-/// The change of the heap between two captures that were read with [`crate::graph::read_dump`].
+/// The change of the heap between two captures that were read with [`crate::evidence::Bundle::read_dump`].
 #[derive(Debug, Clone)]
 pub struct Growth {
     live_bytes: Pair,

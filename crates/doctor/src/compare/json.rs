@@ -3,7 +3,9 @@
 use serde_json::{Value, json};
 
 use super::{Comparison, Holder, Pair};
-use crate::findings::{Language, Proof, Severity, Text, proof_json};
+use crate::findings::Severity;
+use crate::language::{Language, Text};
+use crate::model::{Proof, proof_json};
 use crate::report::books;
 
 pub(super) fn pair(pair: Pair) -> Value {

@@ -18,14 +18,16 @@ mod settings;
 
 pub use growth::Growth;
 pub use json::json as comparison_json;
-#[doc(hidden)]
 pub use sections::comparison_html;
 pub use sections::text as comparison_text;
 
 use crate::account::Class;
-use crate::evidence::{Evidence, FileKind};
-use crate::findings::{Dump, Facts, Finding, Proof, Severity, Text, diagnose};
+use crate::diagnosis::Diagnosis;
+use crate::evidence::{Bundle, FileKind};
+use crate::findings::{Finding, Severity};
 use crate::heap::Books;
+use crate::language::Text;
+use crate::model::{Dump, Facts, Proof};
 
 /// One of the two captures that are compared, with its facts and findings.
 #[derive(Debug)]
@@ -38,8 +40,8 @@ pub struct Side<'e> {
 
 impl<'e> Side<'e> {
     /// Derives the facts and findings of a capture.
-    pub fn of(evidence: &'e Evidence, dumps: &[Dump<'e>]) -> Self {
-        Self { facts: Facts::of(evidence, dumps), findings: diagnose(evidence, dumps) }
+    pub fn of(bundle: &'e Bundle, dumps: &[Dump<'e>]) -> Self {
+        Self { facts: Facts::of(&bundle.evidence, dumps), findings: Diagnosis::of(bundle, dumps).findings }
     }
 
     /// The newest heap dump of this capture.
@@ -284,7 +286,7 @@ pub fn compare(before: &Side<'_>, after: &Side<'_>) -> Comparison {
 
 /// Names the capture that lacks some evidence, as `BEFORE` or `AFTER`.
 fn lacking(before: bool, after: bool) -> Option<Text> {
-    use crate::findings::text;
+    use crate::language::text;
     match (before, after) {
         (true, true) => None,
         (false, true) => Some(text!("missing from BEFORE", "BEFORE 中没有")),

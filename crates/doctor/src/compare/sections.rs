@@ -3,13 +3,11 @@
 
 use super::{Comparison, Fate, Group, Holder, Pair};
 use crate::evidence::Evidence;
-use crate::findings::{Layout, exact, human};
-use crate::format::signed;
-use crate::language::Language;
-use crate::language::{Text, text};
+use crate::format::{exact, human, signed};
+use crate::language::{Language, Text, text};
 use crate::report::model::{Block, Cell, Chart, Judged, Kind, Note, Section, Table, Tone, label};
 use crate::report::{section, sections_html};
-use crate::terminal::title;
+use crate::terminal::{Layout, title};
 
 /// The maximum number of rows that terminal output shows of a list that can have any length.
 pub(super) const ROWS: usize = 12;

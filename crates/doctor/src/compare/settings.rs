@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Comparison, Gap, Place, Setting, Side, lacking};
-use crate::findings::text;
+use crate::language::text;
 use crate::pattern::pattern;
 use crate::secrets::{is_harmless, redact};
 
@@ -64,7 +64,7 @@ fn shown(name: &str, value: &str) -> String {
 fn differ(
     comparison: &mut Comparison,
     place: Place,
-    what: crate::findings::Text,
+    what: crate::language::Text,
     before: Option<Values>,
     after: Option<Values>,
     comparable: impl Fn(&str) -> bool,

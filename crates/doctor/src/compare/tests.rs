@@ -4,23 +4,15 @@ use std::path::Path;
 
 use super::*;
 use crate::account::Account;
-use crate::findings::tests::{buffer, thread};
-use crate::findings::{Language, Layout};
+use crate::findings::tests::{buffer, bundle, thread};
 use crate::heap::{Heap, Held, Holder as Holding, Pool};
-use crate::terminal::text_columns;
-
-fn evidence(texts: &[&str]) -> Evidence {
-    let mut evidence = Evidence::default();
-    for (index, text) in texts.iter().enumerate() {
-        evidence.read(Path::new(&format!("file-{index}")), text.as_bytes());
-    }
-    evidence
-}
+use crate::language::Language;
+use crate::terminal::{Layout, text_columns};
 
 /// Compares two captures, each made of text evidence and an optional heap dump. Also checks that the output fits a terminal
 /// in English and in Chinese.
 fn compared(before: (&[&str], Option<&Heap>), after: (&[&str], Option<&Heap>)) -> Comparison {
-    let texts = [evidence(before.0), evidence(after.0)];
+    let texts = [bundle(before.0), bundle(after.0)];
     let accounts = [before.1.map(Account::of), after.1.map(Account::of)];
     let dumps: Vec<Vec<Dump<'_>>> = [before.1, after.1]
         .into_iter()

@@ -1,10 +1,12 @@
 //! What limits a verdict: assumed defaults, conflicting values, ignored proposals, unread files and missing evidence.
 
 use crate::evidence::{Bundle, FileKind, jvm_size};
-use crate::findings::{Facts, Finding, Fixes, LimitReason, Model, Severity, human};
+use crate::findings::{Finding, Severity};
 use crate::fixes::{CACHE_CAP, HEAP};
+use crate::format::human;
 use crate::jvm_plan::{assumptions, invalid_settings, main_settings};
 use crate::language::{Text, text};
+use crate::model::{Facts, LimitReason, Model};
 
 #[derive(Debug)]
 pub(super) struct Caveats {
@@ -19,7 +21,7 @@ pub(super) struct Caveats {
 }
 
 impl Caveats {
-    pub(super) fn of(bundle: &Bundle, model: &Model<'_>, findings: &[Finding], fixes: &Fixes) -> Self {
+    pub(super) fn of(bundle: &Bundle, model: &Model<'_>, findings: &[Finding]) -> Self {
         let (evidence, facts) = (&bundle.evidence, model.facts);
         let unread = evidence.files.iter().enumerate().filter(|(index, file)| {
             let mut settings = evidence.server_properties.iter().filter(|found| found.file == *index);
@@ -31,7 +33,7 @@ impl Caveats {
                 || settings.any(|found| !invalid_settings(&found.value).is_empty())
         });
         Self {
-            assumed: assumed(model, findings, fixes),
+            assumed: assumed(model, findings),
             conflicts: match bundle.details.describes_change {
                 true => Vec::new(),
                 false => bundle.details.conflicts.iter().cloned().chain(jvm_conflicts(facts)).collect(),
@@ -68,7 +70,7 @@ impl Caveats {
     }
 }
 
-fn assumed(model: &Model<'_>, findings: &[Finding], fixes: &Fixes) -> Vec<Text> {
+fn assumed(model: &Model<'_>, findings: &[Finding]) -> Vec<Text> {
     let Model { facts, details, .. } = *model;
     let evidence = facts.evidence;
     let has = |id: &str| findings.iter().any(|finding| finding.id == id);
@@ -98,7 +100,9 @@ fn assumed(model: &Model<'_>, findings: &[Finding], fixes: &Fixes) -> Vec<Text> 
     let footprint =
         model.footprint.iter().filter(|_| has("container-limit") || model.unexplained().is_some());
     assumed.extend(footprint.flat_map(|footprint| footprint.stand_ins.clone()));
-    let recommends = |setting| fixes.0.iter().any(|fix| fix.value(setting).is_some());
+    let recommends = |setting| {
+        findings.iter().flat_map(|finding| &finding.remedies).any(|fix| fix.value(setting).is_some())
+    };
     if recommends(HEAP) && model.heap_used.is_none() {
         assumed.push(text!("the live objects fit in the lower heap", "存活对象放得进建议的堆"));
     }

@@ -1,8 +1,8 @@
 //! The summary's memory table: one row for each memory area, with what makes that area grow.
 
 use crate::evidence::{Metric, as_bytes};
-use crate::findings::{Cited, Facts, Model, Proof};
 use crate::language::{Text, text};
+use crate::model::{Cited, Facts, Model, Proof};
 
 /// One memory area's row in the diagnosis's table of memory use and limits. A figure that the evidence lacks is `None`.
 #[derive(Debug)]

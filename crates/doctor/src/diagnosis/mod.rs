@@ -7,11 +7,12 @@ mod render;
 use std::cmp::Reverse;
 
 use crate::evidence::{Bundle, Sign};
-use crate::findings::{Dump, Facts, Finding, Fixes, Headline, Model, Remedy, Severity, apply_rules};
-use crate::fixes::CAPTURE;
+use crate::findings::{Finding, Headline, Severity, apply_rules};
+use crate::fixes::{CAPTURE, Fix};
 use crate::graph::HeapUse;
 use crate::language::{Text, text};
-use crate::verify::{Check, Options, Outcome, verify_findings};
+use crate::model::{Dump, Facts, Model};
+use crate::verify::{Check, Options, Outcome, Verification, judge};
 
 use caveats::Caveats;
 use memory::Area;
@@ -21,15 +22,13 @@ const MAX_FIXES: usize = 5;
 
 /// The result of a diagnosis: what the evidence shows, the recommended fixes, and what remains uncertain.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Diagnosis {
     /// The summary of what failed and why.
     pub headline: Headline,
     /// The fixes, each once: the headline's, then the others in order of bytes freed.
-    pub fixes: Vec<Remedy>,
+    pub fixes: Vec<Fix>,
     /// All findings, the most severe first.
     pub findings: Vec<Finding>,
-    data: Fixes,
     caveats: Caveats,
     memory: Vec<Area>,
     heaps: Vec<HeapUse>,
@@ -42,11 +41,11 @@ impl Diagnosis {
     pub fn of(bundle: &Bundle, dumps: &[Dump<'_>]) -> Self {
         let facts = Facts::of(&bundle.evidence, dumps).assuming_default_limit();
         let model = Model::of(&facts, &bundle.details, &bundle.heaps);
-        let (findings, data) = apply_rules(&model);
+        let findings = apply_rules(&model);
         let mut headline = Headline::of(&findings);
-        let caveats = Caveats::of(bundle, &model, &findings, &data);
+        let caveats = Caveats::of(bundle, &model, &findings);
         let is_quiet = headline.why.is_none();
-        let failed = verify_findings(&facts, bundle, &findings, &Options::default())
+        let failed = judge(&facts, bundle, &findings, &Options::default())
             .checks
             .into_iter()
             .find(|check| check.outcome == Outcome::Fails);
@@ -55,8 +54,7 @@ impl Diagnosis {
             headline.what = quiet_verdict(bundle, &model, &caveats, &findings, failed);
         }
         Self {
-            fixes: fixes(&findings, &data),
-            data,
+            fixes: fixes(&findings),
             memory: memory::areas(&model),
             is_inconclusive: is_quiet && !(fits && caveats.unread.is_empty() && caveats.collect.is_empty()),
             heaps: bundle.heaps.clone(),
@@ -65,6 +63,11 @@ impl Diagnosis {
             caveats,
         }
     }
+}
+
+/// Checks the evidence against every acceptance criterion of a fix, and fails on any critical finding.
+pub fn verify(bundle: &Bundle, dumps: &[Dump<'_>], options: &Options) -> Verification {
+    judge(&Facts::of(&bundle.evidence, dumps), bundle, &Diagnosis::of(bundle, dumps).findings, options)
 }
 
 fn complains(bundle: &Bundle) -> bool {
@@ -81,15 +84,15 @@ fn lacks_margin(finding: &Finding) -> bool {
     matches!(finding.id, "plan-over-limit" | "plan-near-limit" | "container-limit")
 }
 
-fn fixes(findings: &[Finding], data: &Fixes) -> Vec<Remedy> {
-    let mut fixes: Vec<Remedy> = Vec::new();
+fn fixes(findings: &[Finding]) -> Vec<Fix> {
+    let mut fixes: Vec<Fix> = Vec::new();
     // The fixes of the finding that explains the failure are collected first, because it has the best figure for a fix that
     // several findings share.
     let urgent = findings.iter().filter(|finding| finding.severity != Severity::Note);
     for remedy in
         Headline::explanation(findings).into_iter().chain(urgent).flat_map(|finding| &finding.remedies)
     {
-        if fixes.iter().all(|known| data.subject(known) != data.subject(remedy)) {
+        if fixes.iter().all(|known| known.key() != remedy.key()) {
             fixes.push(remedy.clone());
         }
     }
@@ -97,8 +100,7 @@ fn fixes(findings: &[Finding], data: &Fixes) -> Vec<Remedy> {
     // or belongs to the first finding.
     if fixes.len() > 1 {
         fixes.retain(|remedy| {
-            data.subject(remedy) != CAPTURE
-                || findings.first().is_some_and(|first| first.remedies.contains(remedy))
+            remedy.key() != CAPTURE || findings.first().is_some_and(|first| first.remedies.contains(remedy))
         });
     }
     // Sort the fixes by the bytes that they free. The headline's fix stays first, even if its effect has no figure.

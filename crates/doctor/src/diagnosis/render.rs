@@ -4,18 +4,17 @@ use serde_json::{Map, Value, json};
 
 use super::Diagnosis;
 use crate::evidence::Evidence;
-use crate::findings::{
-    Dump, Finding, Fixes, Headline, Remedy, Severity, findings_after_summary, headline_text, human,
-    proof_json,
-};
-use crate::fixes::CAPTURE;
+use crate::findings::{Finding, Headline, Severity, findings_text, headline_text};
 use crate::fixes::explanation::is_unconfirmed;
+use crate::fixes::{CAPTURE, Fix};
+use crate::format::human;
 use crate::graph::{HeapUse, most_telling};
 use crate::language::{Language, Text, text};
+use crate::model::{Dump, proof_json};
 use crate::pattern::pattern;
 use crate::report::model::{Block, Cell, Kind, Section, Table};
-use crate::report::{self, Layout, holders};
-use crate::terminal::{LABEL, labelled, wrap};
+use crate::report::{self, holders};
+use crate::terminal::{LABEL, Layout, labelled, wrap};
 
 /// The most items that one caveat lists in the report's summary.
 const MAX_ITEMS: usize = 8;
@@ -24,15 +23,14 @@ const BRIEF_LINES: usize = 3;
 
 impl Diagnosis {
     /// Renders the short report: what failed, the cause, fix 1 with its cost, and what limits the verdict.
-    #[doc(hidden)]
     pub fn brief_text(&self, layout: Layout) -> String {
         let severity = self.headline.severity.filter(|_| !self.is_inconclusive);
         let why = self.headline.why.as_ref().map(|why| short_cause(&layout.say(why)).into());
-        let mut out = headline_text(&Headline { severity, why, cure: None, ..self.headline.clone() }, layout);
+        let mut out = headline_text(&Headline { severity, why, ..self.headline.clone() }, layout);
         let first = self.fixes.first();
         // A capture ends no failure, so the fix for the best candidate follows it.
-        let shown = 1 + usize::from(first.is_some_and(|fix| self.data.subject(fix) == CAPTURE));
-        let cost = first.filter(|fix| !self.data.rejects_traffic(fix)).and_then(|fix| fix.caution.as_ref());
+        let shown = 1 + usize::from(first.is_some_and(|fix| fix.key() == CAPTURE));
+        let cost = first.filter(|fix| !fix.rejects_traffic).and_then(|fix| fix.caution.as_ref());
         let cost = cost.map(|cost| Text::from(shortened(&layout.say(cost), pattern!("; |；"))));
         // Missing evidence matters first while the cause is open, and not at all once it is known.
         let is_open = self.headline.why.as_ref().is_none_or(is_unconfirmed);
@@ -60,7 +58,7 @@ impl Diagnosis {
     /// Renders the summary that begins a whole terminal report: what failed, why, the fixes, the caveats and the memory table.
     pub fn summary_text(&self, layout: Layout) -> String {
         let severity = self.headline.severity.filter(|_| !self.is_inconclusive);
-        let mut out = headline_text(&Headline { severity, cure: None, ..self.headline.clone() }, layout);
+        let mut out = headline_text(&Headline { severity, ..self.headline.clone() }, layout);
         for (label, text) in self.rows() {
             labelled(&mut out, layout, &layout.say(&label), &layout.say(&text));
         }
@@ -80,8 +78,7 @@ impl Diagnosis {
                 && matches!(finding.id, "thread-buffers" | "limit-in-force")
         };
         let findings: Vec<_> = self.findings.iter().filter(|finding| !is_aside(finding)).cloned().collect();
-        let mut out =
-            findings_after_summary(&findings, self.headline.why.as_ref(), &self.fixes, &self.data, layout);
+        let mut out = findings_text(&findings, self.headline.why.as_ref(), &self.fixes, layout);
         for section in self.other_heaps() {
             report::section(&mut out, &section, layout);
             out.push('\n');
@@ -89,12 +86,12 @@ impl Diagnosis {
         out
     }
 
-    /// Renders the native memory of a dump as [`report::text`] does, but in one sentence if only the heap failed.
+    /// Renders the native memory of a dump, in one sentence if only the heap failed.
     pub fn dump_text(&self, dump: &Dump<'_>, layout: Layout) -> String {
         report::dump_text(dump.heap, dump.account, self.failed_heap().is_some(), layout)
     }
 
-    /// What holds the heap in each dump that [`crate::graph::read_dump`] analyzed, as a JSON array.
+    /// What holds the heap in each dump that [`crate::evidence::Bundle::read_dump`] analyzed, as a JSON array.
     pub fn heaps_json(&self, language: Language) -> Value {
         self.heaps.iter().map(|heap| holders::json(heap, language)).collect()
     }
@@ -122,14 +119,14 @@ impl Diagnosis {
             failed_heap: self.failed_heap().map(holders::section),
             other_heaps: self.other_heaps(),
         };
-        report::html_with_summary(evidence, dumps, &self.findings, &summary, language)
+        report::html(evidence, dumps, &self.findings, &summary, language)
     }
 
     /// The summary as JSON; `docs/reference/doctor.md` lists the fields.
     pub fn summary_json(&self, language: Language) -> Value {
         let mut fields = Map::new();
         fields.insert("inconclusive".into(), self.is_inconclusive.into());
-        fields.insert("fixes".into(), self.fixes.iter().map(|fix| self.data.json(fix, language)).collect());
+        fields.insert("fixes".into(), self.fixes.iter().map(|fix| fix.to_json(language)).collect());
         for (key, _, items) in self.caveats.lists() {
             fields.insert(key.into(), items.iter().map(|item| item.get(language)).collect());
         }
@@ -148,22 +145,19 @@ impl Diagnosis {
     }
 
     fn rows(&self) -> Vec<(Text, Text)> {
-        let source = self.fixes.first().and_then(|fix| self.data.of(fix)).map(|fix| fix.source);
+        let source = self.fixes.first().map(|fix| fix.source);
         let source =
             source.filter(|source| !source.is_empty()).map(|source| (text!("source", "来源"), source.into()));
         self.fix_rows().chain(source).chain(self.caveat_rows(|_| true)).collect()
     }
 
     fn fix_rows(&self) -> impl Iterator<Item = (Text, Text)> {
-        self.fixes
-            .iter()
-            .zip(1..)
-            .map(|(fix, number)| (text!("fix {number}", "措施 {number}"), brief(fix, &self.data)))
+        self.fixes.iter().zip(1..).map(|(fix, number)| (text!("fix {number}", "措施 {number}"), brief(fix)))
     }
 
     /// The caveats whose JSON keys are wanted.
     fn caveat_rows(&self, is_wanted: impl Fn(&str) -> bool) -> impl Iterator<Item = (Text, Text)> {
-        let is_fix = self.fixes.iter().any(|fix| self.data.subject(fix) == CAPTURE);
+        let is_fix = self.fixes.iter().any(|fix| fix.key() == CAPTURE);
         let is_new = move |item: &Text| !(is_fix && item.en.contains("weir doctor capture"));
         let lists = self.caveats.lists().into_iter();
         lists.filter(move |(key, _, items)| is_wanted(key) && items.iter().any(is_new)).map(
@@ -209,12 +203,12 @@ impl Diagnosis {
     }
 }
 
-fn brief(fix: &Remedy, data: &Fixes) -> Text {
+fn brief(fix: &Fix) -> Text {
     let frees =
         fix.frees_bytes.map(|bytes| text!("frees up to {size}", "最多释放 {size}", size = human(bytes)));
     let restart = fix.needs_restart.then(|| text!("needs a restart", "需要重启"));
-    let caution = fix.caution.as_ref().filter(|_| data.rejects_traffic(fix));
-    let result = data.of(fix).and_then(|fix| fix.prediction).map(|result| {
+    let caution = fix.caution.as_ref().filter(|_| fix.rejects_traffic);
+    let result = fix.prediction.map(|result| {
         let (used, limit) = (human(result.used_bytes), human(result.limit_bytes));
         text!("predicted use {used} of {limit}", "预计占用 {used}，上限 {limit}")
     });

@@ -605,8 +605,7 @@ mod tests {
     #[test]
     fn logs_of_containers_and_logs_in_json_say_the_same() {
         let read = |text: &str| {
-            let mut evidence = crate::evidence::Evidence::default();
-            evidence.read(std::path::Path::new("log"), text.as_bytes());
+            let mut evidence = crate::evidence::Bundle::of_readers([("log", text.as_bytes())]).evidence;
             assert_eq!(evidence.files[0].problems, []);
             evidence.broker_logs.remove(0).value
         };

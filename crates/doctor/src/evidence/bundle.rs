@@ -43,7 +43,7 @@ pub struct Bundle {
     /// Device and inode of the files that held evidence.
     inputs: BTreeSet<(u64, u64)>,
     errors: Vec<String>,
-    /// The analysis of heap usage that [`crate::graph::read_dump`] produced for each heap dump.
+    /// The analysis of heap usage that [`crate::evidence::Bundle::read_dump`] produced for each heap dump.
     pub(crate) heaps: Vec<HeapUse>,
 }
 
@@ -82,11 +82,13 @@ impl Bundle {
         Ok(bundle)
     }
 
-    /// Reads one input of any format; `name` is what reports call it.
-    pub fn of_reader(name: &Path, mut input: impl Read) -> Self {
+    /// Reads inputs of any format, each with the name that reports call it.
+    pub fn of_readers(inputs: impl IntoIterator<Item = (impl AsRef<Path>, impl Read)>) -> Self {
         let mut bundle = Self::default();
-        let read = bundle.stream(name, &mut input, None, 0, &mut Limits::new());
-        bundle.record(name, read);
+        for (name, mut input) in inputs {
+            let read = bundle.stream(name.as_ref(), &mut input, None, 0, &mut Limits::new());
+            bundle.record(name.as_ref(), read);
+        }
         super::precedence::resolve(&mut bundle);
         bundle
     }
@@ -126,12 +128,7 @@ impl Bundle {
 
     /// Analyzes the heap dump with this index in [`Evidence::files`]. One that is unreadable or has no objects is no
     /// evidence: it is added to [`Self::errors`].
-    pub fn read_dump(&mut self, file: usize, options: &Options, progress: &Progress) -> Option<Heap> {
-        self.open_dump(file, options, progress).map(|(heap, _)| heap)
-    }
-
-    /// Like `read_dump`, and also returns the open dump for further passes.
-    pub(crate) fn open_dump(
+    pub(super) fn open_dump(
         &mut self,
         file: usize,
         options: &Options,
@@ -142,7 +139,7 @@ impl Bundle {
             .spooled
             .remove(&file)
             .map_or_else(|| Origin::open(path), |spooled| Origin::of_file(path, spooled));
-        let read = origin.and_then(|origin| Ok((Heap::read_origin(&origin, options, progress)?, origin)));
+        let read = origin.and_then(|origin| Ok((Heap::read(&origin, options, progress)?, origin)));
         let problem = match read {
             Ok((heap, origin)) if heap.objects > 0 => {
                 self.truncated.extend((!heap.condition.is_complete()).then_some(file));

@@ -21,7 +21,6 @@ use super::thread_print::ThreadPrint;
 use super::vm_command_line::VmCommandLine;
 use super::vm_flags::VmFlags;
 use super::vm_version::VmVersion;
-use crate::DoctorError;
 use crate::hprof::is_heap_dump;
 use crate::language::text;
 use crate::pattern::pattern;
@@ -67,7 +66,6 @@ impl Found<()> {
 
 /// Everything that was parsed from the evidence files. Each kind of evidence is listed in the order in which it was given.
 #[derive(Debug, Clone, Default)]
-#[allow(missing_docs, reason = "the names say it")]
 pub struct Evidence {
     pub files: Vec<FileNote>,
     pub vm_flags: Vec<Found<VmFlags>>,
@@ -86,14 +84,6 @@ pub struct Evidence {
 }
 
 impl Evidence {
-    /// Heap dumps among the files.
-    pub fn heap_dumps(&self) -> impl Iterator<Item = &Path> {
-        self.files
-            .iter()
-            .filter(|file| file.kinds.contains(&FileKind::HeapDump))
-            .map(|file| file.path.as_path())
-    }
-
     /// Files that are of no known kind.
     pub fn unknown(&self) -> impl Iterator<Item = &Path> {
         self.files.iter().filter(|file| file.kinds.is_empty()).map(|file| file.path.as_path())
@@ -102,14 +92,6 @@ impl Evidence {
     /// The path of a file as it was given.
     pub fn path(&self, file: usize) -> &Path {
         self.files.get(file).map_or(Path::new(""), |note| note.path.as_path())
-    }
-
-    /// Reads one file, recognizing its kind by content and decompressing gzip. Input is untrusted.
-    pub fn read(&mut self, path: &Path, input: impl Read) {
-        let mut bundle = Bundle::default();
-        std::mem::swap(self, &mut bundle.evidence);
-        bundle.read_text(path, input);
-        *self = bundle.evidence;
     }
 }
 
@@ -180,14 +162,6 @@ fn is_own_report(head: &[u8]) -> bool {
     .is_match(&String::from_utf8_lossy(head))
 }
 
-/// Reads files, folders and archives as [`Bundle::collect`] does. Heap dumps inside archives need [`Bundle::read_dump`].
-///
-/// # Errors
-/// [`DoctorError::Io`] for a path that was given and is not there.
-pub fn collect(paths: &[PathBuf]) -> Result<Evidence, DoctorError> {
-    Ok(Bundle::collect(paths)?.evidence)
-}
-
 #[cfg(test)]
 mod tests {
     use std::fs;
@@ -196,9 +170,7 @@ mod tests {
     use crate::evidence::sections::MAX_OUTPUTS;
 
     fn read(text: &[u8]) -> Evidence {
-        let mut evidence = Evidence::default();
-        evidence.read(Path::new("x"), text);
-        evidence
+        Bundle::of_readers([("x", text)]).evidence
     }
 
     #[test]
@@ -307,7 +279,7 @@ mod tests {
     #[test]
     fn a_heap_dump_is_noted_and_left_to_its_reader() {
         let evidence = read(b"JAVA PROFILE 1.0.2\0\0\0\0\x08");
-        assert_eq!(evidence.heap_dumps().count(), 1);
+        assert_eq!(evidence.files.iter().filter(|file| file.kinds == [FileKind::HeapDump]).count(), 1);
     }
 
     #[test]
@@ -331,7 +303,7 @@ mod tests {
         std::os::unix::fs::symlink("nowhere", dir.path().join("lost")).unwrap();
         std::os::unix::fs::symlink("loop", dir.path().join("loop")).unwrap();
         std::os::unix::fs::symlink("/dev/zero", dir.path().join("endless")).unwrap();
-        let evidence = collect(&[dir.path().to_path_buf()]).unwrap();
+        let evidence = Bundle::collect(&[dir.path().to_path_buf()]).unwrap().evidence;
         assert_eq!(evidence.files.len(), 4);
         assert_eq!(evidence.path(2), dir.path().join("deeper/c"));
         assert_eq!(evidence.path(1), dir.path().join("b"));
@@ -339,7 +311,7 @@ mod tests {
         assert_eq!((folder.path.as_path(), folder.kinds.as_slice()), (dir.path(), &[FileKind::Folder][..]));
         let said: Vec<_> = folder.problems.iter().map(|problem| problem.text.en.as_str()).collect();
         assert_eq!(said, ["pipe or device skipped: endless", "broken link: loop", "broken link: lost"]);
-        let error = collect(&[dir.path().join("absent")]).unwrap_err();
+        let error = Bundle::collect(&[dir.path().join("absent")]).unwrap_err();
         assert!(error.is_retriable() && error.to_string().contains("absent"), "{error}");
     }
 }

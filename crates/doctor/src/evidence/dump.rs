@@ -13,49 +13,48 @@ use crate::language::Text;
 
 /// Selects the heap dumps for which an object graph is built.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Scope {
     /// Build the object graph for every heap dump except those of a direct memory failure, which the graph cannot explain.
     Relevant,
     /// Selects every heap dump, whichever kind of memory ran out.
     All,
     /// Selects only the dumps that were written on an OutOfMemoryError.
-    #[doc(hidden)]
     Failures,
 }
 
-/// As [`Bundle::read_dump`], and also finds what holds the heap, for [`crate::diagnosis::Diagnosis`] and
-/// [`crate::compare::Growth`].
-///
-/// The graph is kept in an unnamed file in [`std::env::temp_dir`], or in `/var/tmp` if `TMPDIR` is unset and `/tmp` is in
-/// memory. `tell` gets its size before it is created, and the reason if that fails; the dump is then analyzed without
-/// holders.
-pub fn read_dump(
-    bundle: &mut Bundle,
-    file: usize,
-    options: &Options,
-    scope: Scope,
-    progress: &Progress,
-    tell: &dyn Fn(&Text),
-) -> Option<Heap> {
-    let (heap, origin) = bundle.open_dump(file, options, progress)?;
-    let is_wanted = scope == Scope::All || (scope == Scope::Relevant && !is_direct_failure(bundle, &heap));
-    let lacks_settings = scope != Scope::Failures
-        && !bundle.evidence.server_properties.iter().any(|found| found.value.has_all_listeners());
-    if let Some(found) =
-        analyze(&origin, &heap, |is_broker| is_wanted || (is_broker && lacks_settings), progress, tell)
-    {
-        if let Ok(Holders { configuration, .. }) = &found.holders
-            && configuration.process == Process::Broker
-            && most_telling(&bundle.heaps).is_none_or(|other| other.rank() <= found.rank())
+impl Bundle {
+    /// Reads the heap dump with the index `file` in [`super::Evidence::files`], and finds what holds its heap.
+    ///
+    /// The graph is kept in an unnamed file in [`std::env::temp_dir`], or in `/var/tmp` if `TMPDIR` is unset and `/tmp` is in
+    /// memory. `tell` gets its size before it is created, and the reason if that fails; the dump is then analyzed without
+    /// holders.
+    pub fn read_dump(
+        &mut self,
+        file: usize,
+        options: &Options,
+        scope: Scope,
+        progress: &Progress,
+        tell: &dyn Fn(&Text),
+    ) -> Option<Heap> {
+        let (heap, origin) = self.open_dump(file, options, progress)?;
+        let is_wanted = scope == Scope::All || (scope == Scope::Relevant && !is_direct_failure(self, &heap));
+        let lacks_settings = scope != Scope::Failures
+            && !self.evidence.server_properties.iter().any(|found| found.value.has_all_listeners());
+        if let Some(found) =
+            analyze(&origin, &heap, |is_broker| is_wanted || (is_broker && lacks_settings), progress, tell)
         {
-            bundle.adopt_settings(file, &configuration.settings);
+            if let Ok(Holders { configuration, .. }) = &found.holders
+                && configuration.process == Process::Broker
+                && most_telling(&self.heaps).is_none_or(|other| other.rank() <= found.rank())
+            {
+                self.adopt_settings(file, &configuration.settings);
+            }
+            if is_wanted || found.is_of_failure {
+                self.heaps.push(found);
+            }
         }
-        if is_wanted || found.is_of_failure {
-            bundle.heaps.push(found);
-        }
+        Some(heap)
     }
-    Some(heap)
 }
 
 /// Whether the problem is direct memory and not the heap: no heap failure was logged, and direct memory either ran out or is

@@ -1,10 +1,9 @@
 //! GC logs, unified (JDK 9 and later) and old: pauses that `System.gc()` asked for, and the JVM's version, sizes and
 //! flags.
 
-use super::Parser;
 use super::clock::{Repeats, date_ms, uptime_ms};
 use super::lines::{Line, Problems, excerpt};
-use super::{jvm_size, nmt_size};
+use super::{Parser, jvm_size, nmt_size};
 use crate::language::text;
 use crate::pattern::{groups, pattern};
 

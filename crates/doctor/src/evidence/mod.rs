@@ -13,7 +13,7 @@ mod clock;
 mod collect;
 mod container;
 mod details;
-pub(crate) mod dump;
+mod dump;
 mod failure;
 mod foreign;
 mod gc_log;
@@ -46,15 +46,12 @@ mod vm_flags;
 mod vm_version;
 mod wrapping;
 
-#[doc(hidden)]
-pub use crate::catalog::names::affects_memory;
 pub use broker_log::{BrokerLog, MemoryKind, OutOfMemory, RefusedReceive};
 pub use bundle::Bundle;
 pub use class_histogram::{ClassHistogram, ClassRow};
 pub use clock::Repeats;
-#[doc(hidden)]
-pub use collect::STATUS_HEADER;
-pub use collect::{CAPTURE_FAILED, Evidence, FileNote, Found, collect};
+pub use collect::{CAPTURE_FAILED, Evidence, FileNote, Found, STATUS_HEADER};
+pub use dump::Scope;
 pub use gc_log::GcLog;
 pub use heap_info::HeapInfo;
 pub use kernel::Kernel;
@@ -70,7 +67,6 @@ pub use vm_command_line::VmCommandLine;
 pub use vm_flags::{Flag, VmFlags};
 pub use vm_version::VmVersion;
 
-pub(crate) use crate::catalog::Gauge;
 pub(crate) use clock::date_ms;
 pub(crate) use details::{Details, Sign};
 pub(crate) use lines::excerpt;

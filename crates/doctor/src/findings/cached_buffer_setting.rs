@@ -1,16 +1,15 @@
 //! Reports a `jdk.nio.maxCachedBufferSize` setting that has no effect, because its value is not a plain number or its name
 //! is misspelt.
 
-use super::{Draft, Facts, Fix, Proof, Severity, text};
+use super::{Facts, Finding, Fix, Proof, Severity, text};
 use crate::evidence::excerpt;
-use crate::fixes::CACHE_CAP as NAME;
-use crate::fixes::cost_of_capping;
+use crate::fixes::{CACHE_CAP as NAME, cost_of_capping};
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     traps(facts).into_iter().map(|(name, value, proof)| finding(&name, &value, proof)).collect()
 }
 
-fn finding(name: &str, value: &str, proof: Proof) -> Draft {
+fn finding(name: &str, value: &str, proof: Proof) -> Finding {
     let (name, shown, meant) = (excerpt(name), excerpt(value), intended_bytes(value));
     let (title, cause) = match name == NAME {
         true => (
@@ -37,7 +36,7 @@ fn finding(name: &str, value: &str, proof: Proof) -> Draft {
     };
     let fix = Fix::new(text!("use -D{NAME}={meant}", "写成 -D{NAME}={meant}"), true).sets(NAME, meant);
     let (evidence, remedies) = (vec![proof], vec![fix.caution(cost_of_capping())]);
-    Draft {
+    Finding {
         id: "cached-buffer-setting-ignored",
         severity: Severity::Warning,
         title,

@@ -1,6 +1,6 @@
 //! The broker fails at its start because the log cleaner's map does not fit into a small heap.
 
-use super::{Draft, Facts, Fix, Model, Proof, Severity, exact, text};
+use super::{Facts, Finding, Fix, Model, Proof, Severity, exact, text};
 use crate::catalog::CLEANER;
 use crate::evidence::{MemoryKind, OutOfMemory};
 use crate::fixes::sizing::text_of;
@@ -31,11 +31,11 @@ fn exceeds_array(failure: &OutOfMemory) -> bool {
     failure.message.contains("Requested array size exceeds VM limit")
 }
 
-fn above_array_limit(facts: &Facts<'_>, evidence: Vec<Proof>) -> Draft {
+fn above_array_limit(facts: &Facts<'_>, evidence: Vec<Proof>) -> Finding {
     let size = facts.max_heap.as_ref().map_or(256 << 20, |heap| (heap.value >> 22).clamp(16, 1024) << 20);
     let action =
         text!("set log.cleaner.dedupe.buffer.size={size}", "设置 log.cleaner.dedupe.buffer.size={size}");
-    Draft {
+    Finding {
         id: "cleaner-map",
         severity: Severity::Critical,
         title: text!(
@@ -55,7 +55,7 @@ fn above_array_limit(facts: &Facts<'_>, evidence: Vec<Proof>) -> Draft {
     }
 }
 
-pub(super) fn find(model: &Model<'_>) -> Vec<Draft> {
+pub(super) fn find(model: &Model<'_>) -> Vec<Finding> {
     let facts = model.facts;
     let failures: Vec<_> =
         facts.failures(MemoryKind::Heap).filter(|(_, failure)| explains(facts, failure)).collect();
@@ -85,7 +85,7 @@ pub(super) fn find(model: &Model<'_>) -> Vec<Draft> {
             "日志清理器的映射放不进堆；证据中没有它的大小（默认 {size_text} 字节）"
         )
     };
-    vec![Draft {
+    vec![Finding {
         id: "cleaner-map",
         severity: Severity::Critical,
         title,

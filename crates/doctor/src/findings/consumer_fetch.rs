@@ -1,14 +1,14 @@
 //! Reports the worst case of a consumer's fetches.
 
 use super::heap_owner::Blame;
-use super::{Draft, Model, Proof, Severity, decode_size, exact, fixes, human, text};
+use super::{Finding, Model, Proof, Severity, decode_size, exact, fixes, human, text};
 use crate::causes::fetches::Fetches;
 use crate::evidence::MemoryKind;
 use crate::model::owner::is_consumer;
 
 /// Reports how much memory a consumer's fetches can hold. `blame` is what a heap failure was attributed to. The finding is a
 /// warning only if the fetches can fill the heap, and is never stated as the cause.
-pub(super) fn find(model: &Model<'_>, blame: Option<Blame>) -> Option<Draft> {
+pub(super) fn find(model: &Model<'_>, blame: Option<Blame>) -> Option<Finding> {
     let Model { facts, details, .. } = *model;
     let is_broker = facts.has_broker();
     let failures = facts.failures(MemoryKind::Heap).chain(facts.failures(MemoryKind::Direct));
@@ -60,7 +60,7 @@ pub(super) fn find(model: &Model<'_>, blame: Option<Blame>) -> Option<Draft> {
             "每个消费者可为每个 Broker 缓冲 fetch.max.bytes，可能占满堆"
         );
     }
-    Some(Draft {
+    Some(Finding {
         id: "consumer-fetch-memory",
         severity: if is_large { Severity::Warning } else { Severity::Note },
         title,

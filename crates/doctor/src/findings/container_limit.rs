@@ -4,7 +4,7 @@
 use super::known_cause::has_native_room;
 use super::resident_gap::{counted_owner, native_owner, unknown_owner};
 use super::{
-    Draft, Fix, Severity, Text, exact, fixes, garbage, held_buffers, human, text, thread_buffers,
+    Finding, Fix, Severity, Text, exact, fixes, garbage, held_buffers, human, text, thread_buffers,
     uncounted_buffers,
 };
 use crate::evidence::MemoryKind;
@@ -12,7 +12,7 @@ use crate::fixes::explanation::Explanation;
 use crate::fixes::{CONTAINER, DIRECT, HEAP, To};
 use crate::model::{Model, Sizes, option_size, usable};
 
-pub(super) fn find(model: &Model<'_>) -> Option<Draft> {
+pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
     let Model { facts, sizes, kills: killed, container: memory, resident, .. } = model;
     let refused: Vec<_> = facts
         .failures(MemoryKind::Native)
@@ -90,7 +90,7 @@ pub(super) fn find(model: &Model<'_>) -> Option<Draft> {
         false => within_limits(model),
     };
     evidence.extend(found.evidence);
-    Some(Draft {
+    Some(Finding {
         id: "container-limit",
         severity: match (failed || is_full, far) {
             (true, _) => Severity::Critical,

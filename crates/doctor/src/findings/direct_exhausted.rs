@@ -3,27 +3,26 @@
 use std::cmp::Reverse;
 
 use super::client_response::{check_protocol, wrong_protocol};
-use super::known_cause;
 use super::thread_buffers::{above, kept_or_used, outlook};
-use super::{CAP_BYTES, Draft, Dump, Facts, Fix, Severity, Text, decode_size, exact, fixes, human, text};
+use super::{
+    CAP_BYTES, Dump, Facts, Finding, Fix, Severity, Text, decode_size, exact, fixes, human, known_cause, text,
+};
 use crate::catalog::Area;
 use crate::causes::fetches::Fetches;
 use crate::causes::response::{Response, has_small_responses, response};
 use crate::evidence::{MemoryKind, Metric, OutOfMemory, ThreadRole, as_bytes};
-use crate::fixes::Reduction;
 use crate::fixes::explanation::{Explanation, Share, weigh};
-use crate::fixes::{CACHE_CAP, DIRECT, To};
+use crate::fixes::{CACHE_CAP, DIRECT, Reduction, To};
 use crate::format::percent;
 use crate::jvm_plan::{JvmPlan, JvmTerm, main_settings};
-use crate::model::agent;
 use crate::model::owner::{Owner, is_consumer};
 use crate::model::threads::POOLS;
-use crate::model::{MANY_CLIENT_THREADS, Model, Shortage};
+use crate::model::{MANY_CLIENT_THREADS, Model, Shortage, agent};
 
 /// The assumed number of threads that do large reads or writes in a large broker.
 const MANY_BROKER_THREADS: u64 = 256;
 
-pub(super) fn find(model: &Model<'_>) -> Option<Draft> {
+pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
     let facts = model.facts;
     let failures: Vec<_> = facts.failures(MemoryKind::Direct).collect();
     // Ignore failures that report a different direct memory limit, because they are from an earlier run of the JVM.
@@ -56,7 +55,7 @@ pub(super) fn find(model: &Model<'_>) -> Option<Draft> {
     }
     let (why, failed) = (found.cause, super::failures::failed_in(model, &failures));
     let proofs = facts.cite(&failures).into_iter();
-    Some(Draft {
+    Some(Finding {
         id: "direct-memory-exhausted",
         severity: Severity::Critical,
         title: title(worst.requested, usage),
@@ -558,8 +557,9 @@ fn fewer_threads(
 #[cfg(test)]
 mod tests {
 
+    use crate::findings::Finding;
     use crate::findings::tests::{buffer, findings_of_dump, one, thread};
-    use crate::findings::{Finding, Remedy};
+    use crate::fixes::Fix;
     use crate::heap::{Books, Heap, Held};
 
     const FAILURE: &str = "[2026-11-30 11:57:23,100] ERROR Processor got uncaught exception. (kafka.network.Processor)\n\
@@ -594,7 +594,7 @@ mod tests {
     fn threads_are_lowered_by_what_each_listener_has_to_spare() {
         let threads = |texts: &[&str]| {
             let found = one("direct-memory-exhausted", texts).unwrap();
-            let fewer = |remedy: &&Remedy| remedy.action.en.contains("lower num.network.threads");
+            let fewer = |remedy: &&Fix| remedy.action.en.contains("lower num.network.threads");
             found.remedies.iter().find(fewer).map(|remedy| remedy.action.en.clone())
         };
         let three = "log.dirs=/data\nnum.network.threads=3\nlisteners=A://:1,B://:2,C://:3\n\
@@ -626,7 +626,7 @@ mod tests {
             found.into_iter().find(|finding| finding.id == "direct-memory-exhausted").unwrap()
         };
         let cap = |found: &Finding| {
-            let cap = |remedy: &&Remedy| remedy.action.en.contains("maxCachedBufferSize");
+            let cap = |remedy: &&Fix| remedy.action.en.contains("maxCachedBufferSize");
             found.remedies.iter().find(cap).map(|remedy| remedy.frees_bytes)
         };
         let kept = found(Held::Cached(Some(0)));

@@ -1,15 +1,15 @@
 //! `-XX:+DisableExplicitGC`: only a collection frees unreachable direct buffers, and this flag stops the JDK from
 //! requesting one.
 
-use super::{Draft, Facts, Fix, Severity, text};
+use super::{Facts, Finding, Fix, Severity, text};
 use crate::evidence::MemoryKind;
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     let Some(switch) = facts.switched_on("DisableExplicitGC") else { return Vec::new() };
     let mut evidence = vec![switch];
     let failures: Vec<_> = facts.failures(MemoryKind::Direct).collect();
     evidence.extend(facts.cite(&failures));
-    vec![Draft {
+    vec![Finding {
         id: "explicit-gc-disabled",
         severity: if failures.is_empty() { Severity::Warning } else { Severity::Critical },
         title: text!(

@@ -1,7 +1,7 @@
 //! Detects a Kafka network thread that fails on the same request again and again, because the exception does not close the
 //! connection. Each attempt costs half a second and a `System.gc()`.
 
-use super::{Draft, Facts, Fix, Severity, Text, text};
+use super::{Facts, Finding, Fix, Severity, Text, text};
 use crate::evidence::{MemoryKind, OutOfMemory, Repeats, ThreadRole};
 use crate::fixes::DUMP;
 
@@ -13,7 +13,7 @@ fn said(what: &str, repeats: &Repeats) -> Text {
     text!("{what} ×{count}, {run} of them within {ms} ms", "{what} ×{count}，其中 {run} 次在 {ms} 毫秒内")
 }
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     let is_loop = |repeats: &Repeats| repeats.longest_run >= LOOP;
     let mut evidence = Vec::new();
     let mut failures = 0;
@@ -40,7 +40,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
             evidence.push(facts.proof(log.file, collections.first_line, says));
         }
     }
-    vec![Draft {
+    vec![Finding {
         id: "failure-loop",
         severity: Severity::Critical,
         title: text!(

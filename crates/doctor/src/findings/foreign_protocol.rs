@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::client_response::check_protocol;
-use super::{Draft, Facts, Fix, Model, Proof, Severity, Text, decode_size, exact, text};
+use super::{Facts, Finding, Fix, Model, Proof, Severity, Text, decode_size, exact, text};
 use crate::evidence::MemoryKind;
 use crate::model::owner::is_client;
 
@@ -23,7 +23,7 @@ struct Seen {
     proofs: Vec<Proof>,
 }
 
-pub(super) fn find(model: &Model<'_>) -> Vec<Draft> {
+pub(super) fn find(model: &Model<'_>) -> Vec<Finding> {
     let facts = model.facts;
     // Bogus sizes are grouped by protocol, because TLS hellos of different lengths read as different sizes. Sizes that the
     // broker tried to allocate come first.
@@ -71,7 +71,7 @@ pub(super) fn find(model: &Model<'_>) -> Vec<Draft> {
     seen.into_iter().filter_map(|((refused, what), seen)| finding(facts, what, refused, seen)).collect()
 }
 
-fn finding(facts: &Facts<'_>, what: Text, refused: bool, seen: Seen) -> Option<Draft> {
+fn finding(facts: &Facts<'_>, what: Text, refused: bool, seen: Seen) -> Option<Finding> {
     let Seen { sizes, count, peers, proofs: mut evidence } = seen;
     let (smallest, size) = (*sizes.first()?, *sizes.last()?);
     let reserved = !refused;
@@ -130,7 +130,7 @@ fn finding(facts: &Facts<'_>, what: Text, refused: bool, seen: Seen) -> Option<D
         }
     }
     let severity = if reserved { Severity::Critical } else { Severity::Warning };
-    Some(Draft {
+    Some(Finding {
         id: "foreign-protocol",
         severity,
         title: text!(

@@ -1,9 +1,9 @@
 //! Direct memory of unreachable buffers that no garbage collection has freed yet.
 
-use super::{Draft, Facts, Fix, Severity, exact, human, text};
+use super::{Facts, Finding, Fix, Severity, exact, human, text};
 use crate::account::Class;
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
     for dump in &facts.dumps {
         let garbage = dump.account.sum(Class::Garbage);
@@ -20,7 +20,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
         let severity =
             if disabled.is_some() || garbage.bytes >= limit / 2 { Severity::Warning } else { Severity::Note };
         evidence.extend(disabled);
-        findings.push(Draft {
+        findings.push(Finding {
             id: "direct-garbage",
             severity,
             title: text!(

@@ -5,7 +5,7 @@
 
 use serde_json::{Value, json};
 
-use super::{Finding, Language, Remedy, Severity, Text, text};
+use super::{Finding, Fix, Language, Severity, Text, text};
 use crate::fixes::explanation::is_unconfirmed;
 
 /// Failure rules, ordered so that a cause precedes its consequences.
@@ -52,11 +52,11 @@ pub struct Headline {
     /// The cause that the report's headline gives. It is set only if some finding is more severe than a note.
     pub why: Option<Text>,
     /// The fix that the report's headline recommends.
-    pub cure: Option<Remedy>,
+    pub cure: Option<Fix>,
 }
 
 impl Headline {
-    /// Builds the headline from findings in the order of [`super::diagnose`].
+    /// Builds the headline from findings in the order of [`super::apply_rules`].
     pub fn of(findings: &[Finding]) -> Self {
         let plain = |severity, what| Self { severity, what, why: None, cure: None };
         let Some(first) = findings.first() else {

@@ -1,11 +1,10 @@
 //! The heap ran out. [`super::heap_holders`] says why if there is a dump, and otherwise [`super::heap_owner`].
 
 use super::heap_owner::{self, Blame};
-use super::{Draft, Proof, Severity, cleaner_map, fixes, heap_holders, human, text};
+use super::{Finding, Proof, Severity, cleaner_map, fixes, heap_holders, human, text};
 use crate::evidence::{MemoryKind, OutOfMemory, ThreadRole};
 use crate::fixes::explanation::{Explanation, Share, weigh};
-use crate::model::Model;
-use crate::model::owner;
+use crate::model::{Model, owner};
 
 /// The first four bytes of a TLS ClientHello, read as a request size.
 const TLS_HELLO_BYTES: u64 = 0x1603_0100;
@@ -16,7 +15,7 @@ fn is_unprinted(failure: &OutOfMemory) -> bool {
     failure.stack.is_empty() && failure.message.contains("thrown from the Uncaught")
 }
 
-pub(super) fn find(model: &Model<'_>) -> Option<(Draft, Blame)> {
+pub(super) fn find(model: &Model<'_>) -> Option<(Finding, Blame)> {
     let facts = model.facts;
     // An error that the JVM could not print is only a consequence, if another error says which memory ran out.
     let mut all = facts.evidence.broker_logs.iter().flat_map(|log| &log.value.out_of_memory);
@@ -78,7 +77,7 @@ pub(super) fn find(model: &Model<'_>) -> Option<(Draft, Blame)> {
     let title = text!("The heap{size} is exhausted: {subject}", "堆{size}耗尽：{subject}"; subject);
     let Explanation { cause, remedies, .. } = found;
     Some((
-        Draft { id: "heap-exhausted", severity: Severity::Critical, title, cause, evidence, remedies },
+        Finding { id: "heap-exhausted", severity: Severity::Critical, title, cause, evidence, remedies },
         blame,
     ))
 }

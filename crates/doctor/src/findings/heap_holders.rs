@@ -1,6 +1,6 @@
 //! Words the cause of a heap failure that a dump shows, and attaches its fixes. [`crate::causes::heap`] decides that cause.
 
-use super::{Draft, Fix, Model, Proof, Severity, Text, exact, fixes, heap_allocation, human, text};
+use super::{Finding, Fix, Model, Proof, Severity, Text, exact, fixes, heap_allocation, human, text};
 use crate::catalog::is_kafka;
 use crate::causes::describe::{describe, facts, path, sources};
 use crate::causes::heap::{LEAST_SHARE, Measured, RESERVE_BYTES, is_fixed, may_be_constant};
@@ -314,7 +314,7 @@ pub(super) fn without_holder(model: &Model<'_>) -> Option<Explanation> {
 }
 
 /// Reports a dump of a heap that has not run out yet, but is nearly full.
-pub(super) fn nearly_full(model: &Model<'_>) -> Option<Draft> {
+pub(super) fn nearly_full(model: &Model<'_>) -> Option<Finding> {
     let found = Measured::of(model).filter(|found| found.fills(75) == Some(true))?;
     let Explanation { cause, remedies, evidence } = found.by_holder().and(Some(found.space()));
     let (live, max) = (human(found.holders.live_bytes), human(found.max_bytes?));
@@ -329,5 +329,5 @@ pub(super) fn nearly_full(model: &Model<'_>) -> Option<Draft> {
         .into_iter()
         .chain(evidence)
         .collect();
-    Some(Draft { id: "heap-retained", severity: Severity::Warning, title, cause, evidence, remedies })
+    Some(Finding { id: "heap-retained", severity: Severity::Warning, title, cause, evidence, remedies })
 }

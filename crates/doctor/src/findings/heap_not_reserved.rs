@@ -1,6 +1,6 @@
 //! The JVM did not start because it could not reserve address space for its heap.
 
-use super::{Draft, Facts, Fix, Severity, human, text};
+use super::{Facts, Finding, Fix, Severity, human, text};
 use crate::evidence::{MemoryKind, OutOfMemory};
 use crate::fixes::{HEAP, To};
 
@@ -9,7 +9,7 @@ pub(super) fn explains(failure: &OutOfMemory) -> bool {
     failure.message.starts_with("Could not reserve enough space")
 }
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     let failures: Vec<_> =
         facts.failures(MemoryKind::Native).filter(|(_, failure)| explains(failure)).collect();
     let Some(requested) = failures.iter().map(|(_, failure)| failure.requested).max() else {
@@ -24,7 +24,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
         "use a 64-bit JVM, lift ulimit -v, or add memory to the machine",
         "改用 64 位 JVM、解除 ulimit -v 限制，或增加机器内存"
     );
-    vec![Draft {
+    vec![Finding {
         id: "heap-not-reserved",
         severity: Severity::Critical,
         title: text!("The JVM could not reserve its heap{size} at startup", "JVM 启动时无法预留堆{size}"),

@@ -2,15 +2,13 @@
 //! code.
 
 use super::client_response::{protocol_fix, wrong_protocol};
-use super::known_cause;
-use super::{Facts, Fix, TRANSFER_BYTES, Text, fixes, human, text};
+use super::{Facts, Fix, TRANSFER_BYTES, Text, fixes, human, known_cause, text};
 use crate::catalog::Area;
 use crate::causes::fetches::Fetches;
 use crate::causes::response::{Response, has_small_responses, response};
 use crate::evidence::{MemoryKind, OutOfMemory, Sign, ThreadRole};
-use crate::fixes::To;
 use crate::fixes::explanation::{Explanation, Share, weigh};
-use crate::fixes::inspect_heap;
+use crate::fixes::{To, inspect_heap};
 use crate::model::Model;
 use crate::model::owner::{Owner, involves, is_broker, is_client, is_consumer};
 use crate::pattern::pattern;

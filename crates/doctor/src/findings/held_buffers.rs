@@ -1,10 +1,10 @@
 //! Direct memory that objects hold: which field of which class has most of it, and whether it is Kafka's, Netty's or a
 //! plugin's.
 
-use super::{Draft, Facts, Fix, Severity, exact, human, text};
+use super::{Facts, Finding, Fix, Severity, exact, human, text};
 use crate::account::Class;
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
     for dump in &facts.dumps {
         let limit = dump.account.limit_bytes.unwrap_or(dump.account.whole_bytes);
@@ -45,7 +45,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
                     ),
                 )
             };
-            findings.push(Draft {
+            findings.push(Finding {
                 id: "held-buffers",
                 severity: if owner.sum.bytes >= limit / 2 { Severity::Warning } else { Severity::Note },
                 title: text!(

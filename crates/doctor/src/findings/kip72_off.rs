@@ -1,9 +1,9 @@
 //! Nothing bounds the bytes of requests on the heap: `queued.max.request.bytes` is off, as it is by default (KIP-72).
 
-use super::{Draft, Facts, Fix, Severity, exact, text};
+use super::{Facts, Finding, Fix, Severity, exact, text};
 use crate::evidence::Metric;
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     let mut evidence = Vec::new();
     for found in &facts.evidence.metrics {
         for (_, series) in found.value.all(Metric::MemoryPoolAvailable) {
@@ -50,7 +50,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
             "设置 queued.max.request.bytes={request}：同时占用最多 {bounded} 字节"
         ),
     };
-    vec![Draft {
+    vec![Finding {
         id: "request-memory-unbounded",
         severity: Severity::Note,
         title: text!(

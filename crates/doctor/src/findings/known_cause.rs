@@ -1,9 +1,9 @@
 //! Finds a row of the table of causes without a holder: by the number of its objects, by a stack, or by its words.
 
-use super::{Draft, Fix, Proof, Severity, exact, human, text};
+use super::{Finding, Fix, Proof, Severity, exact, human, text};
 use crate::catalog::condition::Condition;
-use crate::catalog::{Area, CAUSES, Cause, Population, RECORD_BYTES, counted_as};
-use crate::evidence::{ClassRow, Gauge, MemoryKind, OutOfMemory, Sign};
+use crate::catalog::{Area, CAUSES, Cause, Gauge, Population, RECORD_BYTES, counted_as};
+use crate::evidence::{ClassRow, MemoryKind, OutOfMemory, Sign};
 use crate::fixes::explanation::{Explanation, Share, weigh};
 use crate::fixes::sizing::{self, Budget, text_of};
 use crate::fixes::{DUMP, HEAP, To};
@@ -160,20 +160,20 @@ pub(super) fn by_trace(model: &Model<'_>, area: Area) -> Option<Explanation> {
 }
 
 /// Reports objects that take much of the heap although nothing has failed yet.
-pub(super) fn find(model: &Model<'_>) -> Option<Draft> {
+pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
     leak_suspect(model).or_else(|| known_population(model)).or_else(|| full_heap(model))
 }
 
-fn leak_suspect(model: &Model<'_>) -> Option<Draft> {
+fn leak_suspect(model: &Model<'_>) -> Option<Finding> {
     model.details.signs.get(&Sign::LeakSuspect)?;
     let Explanation { cause, remedies, evidence } = by_histogram(model, None)?;
     let suspect = &evidence.first()?.says;
     let title = text!("The heap's leak suspect is {suspect}", "堆的泄漏嫌疑对象是 {suspect}"; suspect);
-    Some(Draft { id: "heap-retained", severity: Severity::Warning, title, cause, evidence, remedies })
+    Some(Finding { id: "heap-retained", severity: Severity::Warning, title, cause, evidence, remedies })
 }
 
 /// Reports a class histogram whose total nearly fills the heap, whoever owns the objects.
-fn full_heap(model: &Model<'_>) -> Option<Draft> {
+fn full_heap(model: &Model<'_>) -> Option<Finding> {
     let found = model.facts.evidence.class_histograms.last()?;
     let (total, heap) = (found.value.total?, model.sizes.heap?);
     // A histogram may include garbage, which a dump's graph does not.
@@ -185,7 +185,7 @@ fn full_heap(model: &Model<'_>) -> Option<Draft> {
         "find what holds the histogram's largest classes in a heap dump; if it is all needed, raise -Xmx",
         "在堆转储中查找是谁持有直方图中最大的类；若确实都需要，则提高 -Xmx"
     );
-    Some(Draft {
+    Some(Finding {
         id: "heap-retained",
         severity: Severity::Warning,
         title: text!("The heap is nearly full: {used} of {heap}", "堆已接近占满：{used}，上限 {heap}"),
@@ -198,7 +198,7 @@ fn full_heap(model: &Model<'_>) -> Option<Draft> {
     })
 }
 
-fn known_population(model: &Model<'_>) -> Option<Draft> {
+fn known_population(model: &Model<'_>) -> Option<Finding> {
     let heap = model.heap_used.as_ref().map(|used| used.value).or(model.sizes.heap);
     let (_, population, count, Explanation { cause, remedies, evidence }) =
         largest(counted(model, Area::Heap, u64::MAX))
@@ -213,7 +213,7 @@ fn known_population(model: &Model<'_>) -> Option<Draft> {
             text!("The heap is filling up with {count} {name}", "堆正被 {count} 个{name}占满"; name)
         }
     };
-    Some(Draft { id: "heap-retained", severity: Severity::Warning, title, cause, evidence, remedies })
+    Some(Finding { id: "heap-retained", severity: Severity::Warning, title, cause, evidence, remedies })
 }
 
 /// Abnormally many objects: their estimated bytes, their kind, their number, and what they explain.

@@ -1,8 +1,8 @@
 //! Reports the direct memory limit in force and its origin.
 
-use super::{Draft, Facts, LimitReason, Severity, exact, human, text};
+use super::{Facts, Finding, LimitReason, Severity, exact, human, text};
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     let Some(limit) = &facts.limit else { return Vec::new() };
     let (bytes, reason) = limit.value;
     let (size, bytes) = (human(bytes), exact(bytes));
@@ -30,7 +30,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
         }
         None => cause,
     };
-    vec![Draft {
+    vec![Finding {
         id: "limit-in-force",
         severity: Severity::Note,
         title: text!(

@@ -1,6 +1,6 @@
 //! Files cannot be mapped any more: the system's limit on maps per process, which index files use up.
 
-use super::{Draft, Facts, Fix, Severity, Text, text};
+use super::{Facts, Finding, Fix, Severity, Text, text};
 use crate::evidence::{MemoryKind, Metric, OutOfMemory};
 
 /// The kernel's default of `vm.max_map_count`.
@@ -21,7 +21,7 @@ pub(super) fn explains(facts: &Facts<'_>, failure: &OutOfMemory) -> bool {
     is_mmap(failure) && refused.any(|(_, other)| other.requested.is_some_and(|bytes| bytes <= most))
 }
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     let failures: Vec<_> = facts
         .failures(MemoryKind::Map)
         .chain(facts.failures(MemoryKind::Native).filter(|(_, failure)| explains(facts, failure)))
@@ -103,7 +103,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
             "在宿主机用 sysctl -w 把 vm.max_map_count 加倍，至少到 {raised}"
         ),
     };
-    vec![Draft {
+    vec![Finding {
         id: "map-count",
         severity,
         title,

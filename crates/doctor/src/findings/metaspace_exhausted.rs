@@ -1,13 +1,12 @@
 //! Metaspace is full. It has its own limit, independent of the heap and of direct memory.
 
-use super::known_cause;
-use super::{Draft, Fix, Proof, Severity, heap_holders, text};
+use super::{Finding, Fix, Proof, Severity, heap_holders, known_cause, text};
 use crate::catalog::Area;
 use crate::evidence::MemoryKind;
 use crate::fixes::explanation::Explanation;
 use crate::model::Model;
 
-pub(super) fn find(model: &Model<'_>) -> Option<Draft> {
+pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
     let facts = model.facts;
     let mut evidence = facts.cite(&facts.failures(MemoryKind::Metaspace).collect::<Vec<_>>());
     let says = text!("OutOfMemoryError in defineClass", "defineClass 中的 OutOfMemoryError");
@@ -33,7 +32,14 @@ pub(super) fn find(model: &Model<'_>) -> Option<Draft> {
     let remedies = if framework.is_some() { Vec::new() } else { vec![raise] };
     let Explanation { cause, remedies, .. } = Explanation::new(cause, remedies).and(framework);
     let title = text!("Metaspace is exhausted", "类元数据内存（metaspace）耗尽");
-    Some(Draft { id: "metaspace-exhausted", severity: Severity::Critical, title, cause, evidence, remedies })
+    Some(Finding {
+        id: "metaspace-exhausted",
+        severity: Severity::Critical,
+        title,
+        cause,
+        evidence,
+        remedies,
+    })
 }
 
 #[cfg(test)]

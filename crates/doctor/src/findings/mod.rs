@@ -44,25 +44,16 @@ mod waiting_threads;
 
 use serde_json::{Value, json};
 
-pub use crate::fixes::fix::Remedy;
-pub use crate::format::{bytes as exact, size as human};
-pub use crate::language::{Language, Text};
-pub use crate::model::facts::{Cited, Dump, Facts, LimitReason, Proof};
-pub use crate::model::protocol::decode_size;
-pub use crate::terminal::Layout;
-pub use headline::Headline;
-pub use render::{evidence_text, findings_text, headline_text};
-
-pub(crate) use crate::fixes::Fixes;
-pub(crate) use crate::language::text;
-pub(crate) use crate::model::Model;
-pub(crate) use crate::model::facts::proof_json;
 pub(crate) use cached_buffer_setting::traps as cached_buffer_traps;
-pub(crate) use render::{findings_after_summary, no_finding, proofs};
+pub use headline::Headline;
+pub use render::evidence_text;
+pub(crate) use render::{findings_text, headline_text, no_finding, proofs};
 
-use crate::evidence::{Details, Evidence};
 use crate::fixes::explanation::is_unconfirmed;
 use crate::fixes::{self, CAP_BYTES, Fix, TRANSFER_BYTES, trial};
+use crate::format::{exact, human};
+use crate::language::{Language, Text, text};
+use crate::model::{Cited, Dump, Facts, LimitReason, Model, Proof, decode_size, proof_json};
 use heap_owner::Blame;
 
 /// How much a finding matters.
@@ -119,17 +110,7 @@ pub struct Finding {
     /// The places in the evidence that support the finding.
     pub evidence: Vec<Proof>,
     /// The recommended fixes, best first.
-    pub remedies: Vec<Remedy>,
-}
-
-/// A [`Finding`] as a rule makes it, before `trial` has applied its fixes to the account.
-struct Draft {
-    id: &'static str,
-    severity: Severity,
-    title: Text,
-    cause: Text,
-    evidence: Vec<Proof>,
-    remedies: Vec<Fix>,
+    pub remedies: Vec<Fix>,
 }
 
 impl Finding {
@@ -160,7 +141,7 @@ const HEAP_WORST_CASES: [&str; 2] = ["consumer-fetch-memory", "remote-fetch-resu
 const CAPTURED: [&str; 2] = ["direct-memory-exhausted", "container-limit"];
 
 /// A rule derives findings from the facts.
-type Rule = fn(&Facts<'_>) -> Vec<Draft>;
+type Rule = fn(&Facts<'_>) -> Vec<Finding>;
 
 const RULES: [Rule; 15] = [
     waiting_threads::find,
@@ -181,13 +162,8 @@ const RULES: [Rule; 15] = [
 ];
 
 /// Applies every diagnosis rule to the text evidence and the heap dumps. Findings are sorted by severity, then with failures
-/// first, then by the bytes that a fix frees. Unlike this function, [`crate::diagnosis::Diagnosis`] also covers client
-/// settings and errors of unknown kind.
-pub fn diagnose(evidence: &Evidence, dumps: &[Dump<'_>]) -> Vec<Finding> {
-    apply_rules(&Model::of(&Facts::of(evidence, dumps), &Details::default(), &[])).0
-}
-
-pub(crate) fn apply_rules(model: &Model<'_>) -> (Vec<Finding>, Fixes) {
+/// first, then by the bytes that a fix frees.
+pub(crate) fn apply_rules(model: &Model<'_>) -> Vec<Finding> {
     let Model { facts, details, .. } = *model;
     let mut findings: Vec<_> = direct_exhausted::find(model).into_iter().collect();
     findings.extend(
@@ -208,7 +184,7 @@ pub(crate) fn apply_rules(model: &Model<'_>) -> (Vec<Finding>, Fixes) {
     findings.extend(consumer_fetch::find(model, blame));
     findings.extend(unknown_error::find(facts, details));
     findings.extend(several_processes::find(facts));
-    for Draft { id, cause, remedies, .. } in &mut findings {
+    for Finding { id, cause, remedies, .. } in &mut findings {
         *remedies = trial::passed(model, std::mem::take(remedies));
         if is_unconfirmed(cause) {
             trial::without_proof(model, remedies, CAPTURED.contains(id));
@@ -222,16 +198,10 @@ pub(crate) fn apply_rules(model: &Model<'_>) -> (Vec<Finding>, Fixes) {
     {
         finding.severity = Severity::Note;
     }
-    let fixes = Fixes(findings.iter().flat_map(|finding| finding.remedies.clone()).collect());
-    let publish = |Draft { id, severity, title, cause, evidence, remedies }| {
-        let remedies = remedies.iter().map(Fix::remedy).collect();
-        Finding { id, severity, title, cause, evidence, remedies }
-    };
-    let mut findings: Vec<_> = findings.into_iter().map(publish).collect();
     findings.sort_by_key(|finding| {
         (finding.severity, headline::rank(finding), std::cmp::Reverse(finding.frees_bytes()))
     });
-    (findings, fixes)
+    findings
 }
 
 #[cfg(test)]
@@ -240,26 +210,24 @@ pub(crate) mod tests {
 
     use super::*;
     use crate::account::Account;
+    use crate::diagnosis::Diagnosis;
+    use crate::evidence::Bundle;
     use crate::heap::{Allocation, Books, Heap, Held, Thread};
 
-    /// Runs the rules on `texts`, each of which is read as a separate file.
-    pub(crate) fn findings(texts: &[&str]) -> Vec<Finding> {
-        let mut evidence = Evidence::default();
-        for (index, text) in texts.iter().enumerate() {
-            evidence.read(Path::new(&format!("file-{index}")), text.as_bytes());
-        }
-        assert_eq!(evidence.unknown().count(), 0, "{:?}", evidence.files);
-        checked(diagnose(&evidence, &[]))
+    /// Reads each of `texts` as a separate file.
+    pub(crate) fn bundle(texts: &[&str]) -> Bundle {
+        Bundle::of_readers((0..).zip(texts).map(|(index, text)| (format!("file-{index}"), text.as_bytes())))
     }
 
-    /// Diagnoses a heap dump together with text evidence, and returns the findings.
+    pub(crate) fn findings(texts: &[&str]) -> Vec<Finding> {
+        let bundle = bundle(texts);
+        assert_eq!(bundle.evidence.unknown().count(), 0, "{:?}", bundle.evidence.files);
+        checked(Diagnosis::of(&bundle, &[]).findings)
+    }
+
     pub(crate) fn findings_of_dump(heap: &Heap, texts: &[&str]) -> Vec<Finding> {
-        let mut evidence = Evidence::default();
-        for (index, text) in texts.iter().enumerate() {
-            evidence.read(Path::new(&format!("file-{index}")), text.as_bytes());
-        }
-        let account = Account::of(heap);
-        checked(diagnose(&evidence, &[Dump { path: Path::new("heap.hprof"), heap, account: &account }]))
+        let dump = Dump { path: Path::new("heap.hprof"), heap, account: &Account::of(heap) };
+        checked(Diagnosis::of(&bundle(texts), &[dump]).findings)
     }
 
     pub(crate) fn thread(name: &str) -> Thread {

@@ -1,10 +1,10 @@
 //! Reports that the direct memory which Netty counts reached Netty's own limit, which is separate from the JVM's.
 
-use super::{Draft, Facts, Fix, Proof, Severity, Text, exact, text};
+use super::{Facts, Finding, Fix, Proof, Severity, Text, exact, text};
 use crate::evidence::MemoryKind;
 use crate::fixes::CACHE_CAP;
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     let failures: Vec<_> = facts.failures(MemoryKind::NettyDirect).collect();
     let Some((_, worst)) = failures.iter().max_by_key(|(_, failure)| failure.requested) else {
         return counters(facts);
@@ -19,7 +19,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
 }
 
 /// Reports each heap dump in which Netty's own direct memory counter has reached 80 % of Netty's limit.
-fn counters(facts: &Facts<'_>) -> Vec<Draft> {
+fn counters(facts: &Facts<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
     for dump in &facts.dumps {
         let counters = dump.heap.statics.netty.iter().filter_map(|(used, limit)| used.zip(*limit));
@@ -36,9 +36,9 @@ fn counters(facts: &Facts<'_>) -> Vec<Draft> {
     findings
 }
 
-fn finding(severity: Severity, title: Text, evidence: Vec<Proof>) -> Draft {
+fn finding(severity: Severity, title: Text, evidence: Vec<Proof>) -> Finding {
     let (cause, fix) = explain();
-    Draft { id: "netty-limit", severity, title, cause, evidence, remedies: vec![fix] }
+    Finding { id: "netty-limit", severity, title, cause, evidence, remedies: vec![fix] }
 }
 
 pub(super) fn explain() -> (Text, Fix) {

@@ -1,8 +1,7 @@
 //! The system starts no more threads for the JVM: a limit on processes or threads, not on memory that a heap could give.
 
 use super::failures::tally;
-use super::known_cause;
-use super::{Draft, Fix, Severity, exact, text};
+use super::{Finding, Fix, Severity, exact, known_cause, text};
 use crate::catalog::Area;
 use crate::evidence::MemoryKind;
 use crate::fixes::explanation::Explanation;
@@ -10,7 +9,7 @@ use crate::model::Model;
 use crate::model::owner::involves;
 use crate::pattern::pattern;
 
-pub(super) fn find(model: &Model<'_>) -> Option<Draft> {
+pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
     let facts = model.facts;
     let failures: Vec<_> = facts.failures(MemoryKind::Thread).collect();
     if failures.is_empty() {
@@ -32,7 +31,7 @@ pub(super) fn find(model: &Model<'_>) -> Option<Draft> {
     let Explanation { cause, remedies, evidence: shown } =
         known.unwrap_or_else(|| limit_reached(is_leak || facts.evidence.thread_prints.is_empty()));
     evidence.extend(shown);
-    Some(Draft {
+    Some(Finding {
         id: "no-more-threads",
         severity: Severity::Critical,
         title: text!(

@@ -1,13 +1,13 @@
 //! Flags that should dump the heap or exit the JVM when memory runs out, but do not fire for direct memory.
 
-use super::{Draft, Facts, Fix, Severity, text};
+use super::{Facts, Finding, Fix, Severity, text};
 use crate::evidence::MemoryKind;
 use crate::fixes::DUMP;
 
 const SWITCHES: [&str; 3] =
     ["HeapDumpOnOutOfMemoryError", "ExitOnOutOfMemoryError", "CrashOnOutOfMemoryError"];
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     let mut evidence: Vec<_> = SWITCHES.iter().filter_map(|name| facts.switched_on(name)).collect();
     evidence.extend(facts.flag_text("OnOutOfMemoryError").into_iter().flat_map(|flag| flag.proofs));
     if evidence.is_empty() {
@@ -15,7 +15,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
     }
     let failures: Vec<_> = facts.failures(MemoryKind::Direct).collect();
     evidence.extend(facts.cite(&failures));
-    vec![Draft {
+    vec![Finding {
         id: "oom-flags-silent",
         severity: if failures.is_empty() { Severity::Note } else { Severity::Warning },
         title: text!(

@@ -2,20 +2,19 @@
 //! or explains one.
 
 use super::direct_exhausted::describe_term;
-use super::fixes;
-use super::{Draft, Facts, Model, Severity, Text, exact, human, text};
+use super::{Facts, Finding, Model, Severity, Text, exact, fixes, human, text};
 use crate::evidence::MemoryKind;
 use crate::jvm_plan::{JvmPlan, JvmTerm};
 use crate::model::agent;
 use crate::model::owner::Owner;
 
-pub(super) fn find(model: &Model<'_>) -> Vec<Draft> {
+pub(super) fn find(model: &Model<'_>) -> Vec<Finding> {
     let facts = model.facts;
     let (Some(settings), Some(limit)) = (facts.settings(), &facts.limit) else { return Vec::new() };
     let Some(plan) = facts.plan(facts.max_cached_buffer()) else { return Vec::new() };
     let window_bytes = agent::window(facts).map(|window| window.value);
     let plan = agent::windowed(plan, window_bytes);
-    if plan.has_margin_with(window_bytes) {
+    if plan.has_margin(window_bytes) {
         return Vec::new();
     }
     let mut evidence = limit.proofs.clone();
@@ -57,7 +56,7 @@ pub(super) fn find(model: &Model<'_>) -> Vec<Draft> {
             "按设置，{total} 的直接内存没有余量；最大的项是 {largest}"; largest
         );
     }
-    vec![Draft {
+    vec![Finding {
         id,
         severity: if failed || near { Severity::Warning } else { Severity::Note },
         title,

@@ -1,12 +1,12 @@
 //! Kafka's request memory pool (KIP-72) is depleted, so clients wait until other requests finish.
 
-use super::{Draft, Facts, Fix, Severity, text};
+use super::{Facts, Finding, Fix, Severity, text};
 use crate::evidence::Metric;
 
 /// Depletion for less than this share of the time is only a load spike.
 const OFTEN: f64 = 0.01;
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     let mut evidence = Vec::new();
     let mut queue_is_empty = false;
     let mut often = false;
@@ -51,7 +51,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
             "queued.max.request.bytes 小于客户端同时发送的量：池耗尽时不读取任何连接，每次检查最多耗时 300 毫秒。"
         )
     };
-    vec![Draft {
+    vec![Finding {
         id: "request-pool-depleted",
         severity: if often { Severity::Warning } else { Severity::Note },
         title: text!(

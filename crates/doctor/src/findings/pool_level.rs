@@ -1,8 +1,8 @@
 //! How full direct memory is: the levels of the recommended alerts, 70, 80 and 90 % of the limit.
 
-use super::{Draft, Facts, Severity, exact, fixes, text};
+use super::{Facts, Finding, Severity, exact, fixes, text};
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     let (Some(pool), Some(limit)) = (&facts.pool_used, &facts.limit) else { return Vec::new() };
     let (used, total) = (pool.value, limit.value.0);
     // The percentage is computed in 128 bits, so that no size overflows.
@@ -34,7 +34,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
             "{total_text} 字节中已占用 {used_text} 字节。线程保留的缓冲区从不归还，因此水位不会自行下降。"
         )
     };
-    vec![Draft {
+    vec![Finding {
         id: "direct-pool-level",
         severity,
         title: text!(

@@ -1,10 +1,10 @@
 //! Reports results of remote fetches that wait on the heap for their consumers. Each can be as large as a whole fetch.
 
-use super::{Draft, Facts, Fix, Severity, TRANSFER_BYTES, exact, human, text};
+use super::{Facts, Finding, Fix, Severity, TRANSFER_BYTES, exact, human, text};
 
 const CLASS: &str = "DelayedRemoteFetch";
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     let Some(heap) = &facts.max_heap else { return Vec::new() };
     let Some((file, row, name)) = facts.most_instances(CLASS) else { return Vec::new() };
     let settings = facts.settings();
@@ -21,7 +21,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
         true => ("fetch.max.bytes".to_owned(), format!("{count} × fetch.max.bytes")),
         false => (exact(each), human(bytes)),
     };
-    vec![Draft {
+    vec![Finding {
         id: "remote-fetch-results",
         severity: if bytes >= heap.value { Severity::Warning } else { Severity::Note },
         title: text!(

@@ -1,6 +1,6 @@
 //! Renders evidence and findings for a terminal. Text from the evidence cannot inject control sequences.
 
-use super::{Finding, Fixes, Headline, Language, Proof, Remedy, Severity, exact, human};
+use super::{Finding, Fix, Headline, Language, Proof, Severity, exact, human};
 use crate::evidence::{Evidence, FileKind, FileNote};
 use crate::language::{Text, text};
 use crate::terminal::{Layout, labelled, labelled_in, plain, rows};
@@ -42,22 +42,12 @@ pub fn evidence_text(evidence: &Evidence, layout: Layout) -> String {
     out
 }
 
-/// Renders the findings, the most severe first.
-pub fn findings_text(findings: &[Finding], layout: Layout) -> String {
-    let mut out = findings_after_summary(findings, None, &[], &Fixes::default(), layout);
-    if findings.is_empty() {
-        rows(&mut out, layout, 0, &layout.say(&no_finding()));
-    }
-    out
-}
-
 /// Renders the findings below a summary that already gave the cause (`why`) and `fixes`. Each fix is written once, and its
 /// caution refers to it by number.
-pub(crate) fn findings_after_summary(
+pub(crate) fn findings_text(
     findings: &[Finding],
     why: Option<&Text>,
-    fixes: &[Remedy],
-    data: &Fixes,
+    fixes: &[Fix],
     layout: Layout,
 ) -> String {
     let mut out = String::new();
@@ -70,11 +60,9 @@ pub(crate) fn findings_after_summary(
             labelled(&mut out, layout, &layout.say(&text!("cause", "原因")), &layout.say(&finding.cause));
         }
         proofs(&mut out, layout, &finding.evidence, PROOFS);
-        for remedy in finding.remedies.iter().filter(|remedy| written.insert(data.subject(remedy))) {
-            if let Some((fix, number)) =
-                fixes.iter().zip(1..).find(|(fix, _)| data.subject(fix) == data.subject(remedy))
-            {
-                if let Some(caution) = fix.caution.as_ref().filter(|_| !data.rejects_traffic(fix)) {
+        for remedy in finding.remedies.iter().filter(|remedy| written.insert(remedy.key())) {
+            if let Some((fix, number)) = fixes.iter().zip(1..).find(|(fix, _)| fix.key() == remedy.key()) {
+                if let Some(caution) = fix.caution.as_ref().filter(|_| !fix.rejects_traffic) {
                     labelled(
                         &mut out,
                         layout,
@@ -111,7 +99,7 @@ pub(crate) fn proofs(out: &mut String, layout: Layout, all: &[Proof], most: usiz
     }
 }
 
-/// Renders the first lines of a report, which say what failed, why it failed, and how to fix it.
+/// Renders the first lines of a report, which say what failed and why.
 pub fn headline_text(headline: &Headline, layout: Layout) -> String {
     let mut out = String::new();
     let (label, colour) = match headline.severity {
@@ -124,14 +112,11 @@ pub fn headline_text(headline: &Headline, layout: Layout) -> String {
     if let Some(why) = &headline.why {
         labelled(&mut out, layout, &layout.say(&text!("why", "原因")), &layout.say(why));
     }
-    if let Some(cure) = &headline.cure {
-        labelled(&mut out, layout, &layout.say(&text!("fix", "措施")), &layout.say(&remedy_text(cure)));
-    }
     out
 }
 
 /// Formats a recommended fix: its action, the memory that it frees, and whether it needs a restart.
-fn remedy_text(remedy: &Remedy) -> Text {
+fn remedy_text(remedy: &Fix) -> Text {
     let restart = match remedy.needs_restart {
         true => text!("needs a restart", "需要重启"),
         false => text!("no restart needed", "无需重启"),
@@ -164,7 +149,9 @@ fn path(file: &FileNote) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::findings::tests::findings;
+    use crate::diagnosis::Diagnosis;
+    use crate::evidence::Bundle;
+    use crate::findings::tests::bundle;
     use crate::terminal::text_columns;
 
     fn layout(width: usize, language: Language) -> Layout {
@@ -178,20 +165,22 @@ mod tests {
          \tat java.base/sun.nio.ch.Util.getTemporaryDirectBuffer(Util.java:243)\n\tat kafka.network.Processor.poll(S.scala:1)\n",
     ];
 
+    fn summary(texts: &[&str], language: Language) -> String {
+        Diagnosis::of(&bundle(texts), &[]).summary_text(layout(100, language))
+    }
+
     #[test]
     fn every_row_fits_the_terminal_in_both_languages() {
-        let found = findings(&TEXTS);
+        let found = Diagnosis::of(&bundle(&TEXTS), &[]);
         for language in [Language::English, Language::Chinese] {
             for width in [40, 80, 100, 200] {
                 let layout = layout(width, language);
-                let first = headline_text(&Headline::of(&found), layout);
-                let text = findings_text(&found, layout);
-                let text = first + &text;
+                let text = found.summary_text(layout) + &found.findings_text(layout);
                 for row in text.lines() {
                     assert!(text_columns(row) <= width, "{width}: {row}");
                 }
                 let whole: String = text.split_whitespace().collect();
-                for finding in &found {
+                for finding in &found.findings {
                     assert!(whole.contains(finding.id), "{text}");
                 }
             }
@@ -200,40 +189,37 @@ mod tests {
 
     #[test]
     fn colour_is_written_only_on_demand() {
-        let found = findings(&TEXTS);
+        let found = Diagnosis::of(&bundle(&TEXTS), &[]);
         let coloured = Layout { colour: true, ..layout(80, Language::English) };
-        assert!(findings_text(&found, coloured).contains("\x1b[1;31mcritical"));
-        assert!(!findings_text(&found, layout(80, Language::English)).contains('\x1b'));
+        assert!(found.findings_text(coloured).contains("\x1b[1;31mcritical"));
+        assert!(!found.findings_text(layout(80, Language::English)).contains('\x1b'));
     }
 
     #[test]
     fn nothing_in_a_name_commands_the_terminal() {
-        let mut evidence = Evidence::default();
-        evidence.read(std::path::Path::new("a\u{1b}[2Jb"), &b"num.io.threads=\x1b[31mx\n"[..]);
-        evidence.read(std::path::Path::new("nothing"), &b""[..]);
-        assert!(evidence_text(&evidence, layout(80, Language::English)).contains("nothing: empty"));
-        let found = crate::findings::diagnose(&evidence, &[]);
-        let text = evidence_text(&evidence, layout(80, Language::English))
-            + &findings_text(&found, layout(80, Language::English));
+        let bundle =
+            Bundle::of_readers([("a\u{1b}[2Jb", &b"num.io.threads=\x1b[31mx\n"[..]), ("nothing", b"")]);
+        let evidence = bundle.evidence();
+        assert!(evidence_text(evidence, layout(80, Language::English)).contains("nothing: empty"));
+        let found = Diagnosis::of(&bundle, &[]);
+        let text = evidence_text(evidence, layout(80, Language::English))
+            + &found.findings_text(layout(80, Language::English));
         assert!(!text.contains('\u{1b}') && text.contains("num.io.threads"), "{text}");
     }
 
     #[test]
     fn the_first_lines_say_what_failed_why_and_the_cure() {
-        let headline = Headline::of(&findings(&TEXTS));
-        let text = headline_text(&headline, layout(100, Language::English));
+        let text = summary(&TEXTS, Language::English);
         let rows: Vec<_> = text.lines().collect();
         assert!(rows[0].starts_with("critical    Direct memory is exhausted: 369,295,617 bytes"), "{text}");
         assert!(text.contains("\n  why       The size 369,295,617 is really"), "{text}");
-        assert!(text.contains("\n  fix       "), "{text}");
-        let well = headline_text(&Headline::of(&[]), layout(100, Language::Chinese));
+        assert!(text.contains("\n  fix 1     "), "{text}");
+        let well = summary(&[], Language::Chinese);
         assert!(well.starts_with("未知        "), "no evidence is no health: {well}");
-        let fine = headline_text(&Headline::of(&findings(&TEXTS[..1])), layout(100, Language::Chinese));
+        let fine = summary(
+            &["-Xmx8g -Djdk.nio.maxCachedBufferSize=1048576\n", "java_nio_direct_memoryused 5\n"],
+            Language::Chinese,
+        );
         assert!(fine.starts_with("正常        "), "{fine}");
-    }
-
-    #[test]
-    fn nothing_found_is_said() {
-        assert!(findings_text(&[], layout(80, Language::English)).starts_with("No finding"));
     }
 }

@@ -1,7 +1,6 @@
 //! The process holds much more memory than the JVM knows of: the C allocator's arenas, or native libraries.
 
-use super::known_cause;
-use super::{Draft, Fix, Severity, exact, human, text};
+use super::{Finding, Fix, Severity, exact, human, known_cause, text};
 use crate::fixes::explanation::Explanation;
 use crate::fixes::{CAPTURE, NATIVE};
 use crate::model::Model;
@@ -67,7 +66,7 @@ pub(super) fn unknown_owner(model: &Model<'_>) -> Explanation {
 }
 
 /// Reports a large native remainder. A container that is full has its own finding.
-pub(super) fn find(model: &Model<'_>) -> Option<Draft> {
+pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
     let footprint = model.footprint.as_ref().filter(|_| model.kills.is_none() && !model.is_nearly_full())?;
     let is_owned = model.sizes.native > footprint.total / 3 && counted_owner(model).is_some();
     let is_large = model.sizes.native >= LEAST_BYTES.max(footprint.total / 5);
@@ -91,7 +90,7 @@ pub(super) fn find(model: &Model<'_>) -> Option<Draft> {
         "The process uses {size} ({bytes} bytes) of native memory",
         "进程占用了 {size}（{bytes} 字节）本地内存"
     );
-    Some(Draft { id: "resident-gap", severity, title, cause, evidence, remedies })
+    Some(Finding { id: "resident-gap", severity, title, cause, evidence, remedies })
 }
 
 #[cfg(test)]

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::{Draft, Facts, Severity, text};
+use super::{Facts, Finding, Severity, text};
 use crate::evidence::{Evidence, Found};
 
-pub(super) fn find(facts: &Facts<'_>) -> Option<Draft> {
+pub(super) fn find(facts: &Facts<'_>) -> Option<Finding> {
     let evidence: &Evidence = facts.evidence;
     let mut processes: BTreeMap<u32, usize> = BTreeMap::new();
     fn add<T>(processes: &mut BTreeMap<u32, usize>, found: &[Found<T>]) {
@@ -28,7 +28,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Option<Draft> {
     }
     let ids: Vec<_> = processes.keys().take(10).map(u32::to_string).collect();
     let ids = ids.join(", ");
-    Some(Draft {
+    Some(Finding {
         id: "several-processes",
         severity: Severity::Note,
         title: text!("The evidence comes from several processes: {ids}", "证据来自多个进程：{ids}"),

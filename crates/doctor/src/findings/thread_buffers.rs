@@ -2,7 +2,7 @@
 //! fix frees.
 
 use super::{
-    CAP_BYTES, Draft, Dump, Facts, Fix, Model, Proof, Severity, TRANSFER_BYTES, Text, decode_size, exact,
+    CAP_BYTES, Dump, Facts, Finding, Fix, Model, Proof, Severity, TRANSFER_BYTES, Text, decode_size, exact,
     human, text,
 };
 use crate::account::{Account, Class, Group};
@@ -17,7 +17,7 @@ const HEADLINE_GROUPS: usize = 3;
 /// The bytes by which a request that a network thread reads exceeds the batch that the handler writes, because of its header.
 const HEADER_BYTES: std::ops::RangeInclusive<u64> = 32..=512;
 
-pub(super) fn find(model: &Model<'_>) -> Vec<Draft> {
+pub(super) fn find(model: &Model<'_>) -> Vec<Finding> {
     let facts = model.facts;
     facts.dumps.iter().filter_map(|dump| finding(model, dump)).collect()
 }
@@ -55,7 +55,7 @@ pub(super) fn above(heap: &Heap, cap: u64) -> u64 {
         .sum()
 }
 
-fn finding(model: &Model<'_>, dump: &Dump<'_>) -> Option<Draft> {
+fn finding(model: &Model<'_>, dump: &Dump<'_>) -> Option<Finding> {
     let facts = model.facts;
     let Account { whole_bytes, limit_bytes, .. } = *dump.account;
     let in_flight = dump.account.sum(Class::InFlight);
@@ -123,7 +123,7 @@ fn finding(model: &Model<'_>, dump: &Dump<'_>) -> Option<Draft> {
         "Threads cache {size} ({bytes} bytes) of direct memory in {count} buffers, {percent} % of the memory held",
         "线程在 {count} 个缓冲区中保留了 {size}（{bytes} 字节）直接内存，占 {percent} %"
     );
-    Some(Draft {
+    Some(Finding {
         id: "thread-buffers",
         severity,
         title: match severity {
@@ -403,8 +403,9 @@ fn fewer_listeners(facts: &Facts<'_>, account: &Account) -> Option<Fix> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::findings::Finding;
     use crate::findings::tests::{buffer, findings_of_dump, thread};
-    use crate::findings::{Finding, Remedy};
+    use crate::fixes::Fix;
 
     fn heap(threads: &[(&str, u64)], limit: u64) -> Heap {
         let mut heap = Heap::default();
@@ -491,7 +492,7 @@ mod tests {
         let threads: Vec<_> = names.iter().map(String::as_str).zip(sizes).collect();
         let found = one(&heap(&threads, 256 << 20), &[]).unwrap();
         let fewer = |found: &Finding| {
-            let fewer = |remedy: &&Remedy| remedy.action.en.contains("remove the listener INTERNAL");
+            let fewer = |remedy: &&Fix| remedy.action.en.contains("remove the listener INTERNAL");
             found.remedies.iter().find(fewer).map(|remedy| (remedy.frees_bytes, remedy.needs_restart))
         };
         assert_eq!(fewer(&found), Some((Some(50_000_000), true)), "{found:?}");

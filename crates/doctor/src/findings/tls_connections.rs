@@ -1,11 +1,11 @@
 //! TLS connections that were sent file data keep a direct buffer each: memory that grows with connections, not threads.
 
-use super::{Draft, Facts, Fix, Severity, Text, exact, human, text};
+use super::{Facts, Finding, Fix, Severity, Text, exact, human, text};
 use crate::jvm_plan::TLS_CONNECTION_BYTES;
 
 const CLASS: &str = "SslTransportLayer";
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     let Some(limit) = &facts.limit else { return Vec::new() };
     let Some((file, row, name)) = facts.most_instances(CLASS) else { return Vec::new() };
     let bytes = row.instances.saturating_mul(TLS_CONNECTION_BYTES);
@@ -22,7 +22,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
         "{connections} 个 TLS 连接最多可保留 {size} 直接内存"
     );
     let (cause, fix) = explain();
-    vec![Draft { id: "tls-connections", severity, title, cause, evidence, remedies: vec![fix] }]
+    vec![Finding { id: "tls-connections", severity, title, cause, evidence, remedies: vec![fix] }]
 }
 
 pub(super) fn explain() -> (Text, Fix) {

@@ -1,13 +1,13 @@
 //! From JDK 24 on, temporary buffers count against neither the direct pool nor its limit. Only Native Memory Tracking
 //! shows them.
 
-use super::{CAP_BYTES, Cited, Draft, Fix, Model, Severity, exact, human, text};
+use super::{CAP_BYTES, Cited, Finding, Fix, Model, Severity, exact, human, text};
 
 /// The least uncounted buffer memory that is reported. Less is noise, because its Native Memory Tracking category also
 /// includes other memory.
 const LEAST_BYTES: u64 = 32 << 20;
 
-pub(super) fn find(model: &Model<'_>) -> Vec<Draft> {
+pub(super) fn find(model: &Model<'_>) -> Vec<Finding> {
     let facts = model.facts;
     let Some(native) = facts.native_memory() else { return Vec::new() };
     let Some(other) = native.value.categories.get("Other") else { return Vec::new() };
@@ -37,7 +37,7 @@ pub(super) fn find(model: &Model<'_>) -> Vec<Draft> {
     evidence.extend(pool.proofs.iter().chain(&java.proofs).cloned());
     let (hidden_text, exact_hidden, jdk) = (human(hidden), exact(hidden), java.value);
     let cap = if capped { Vec::new() } else { crate::fixes::empty_caches(model, Some(hidden)) };
-    vec![Draft {
+    vec![Finding {
         id: "uncounted-buffers",
         severity: if much { Severity::Warning } else { Severity::Note },
         title: text!(

@@ -1,9 +1,9 @@
 //! An `OutOfMemoryError` whose message and stack do not say which memory ran out.
 
-use super::{Draft, Facts, Fix, Severity, text};
+use super::{Facts, Finding, Fix, Severity, text};
 use crate::evidence::Details;
 
-pub(super) fn find(facts: &Facts<'_>, details: &Details) -> Option<Draft> {
+pub(super) fn find(facts: &Facts<'_>, details: &Details) -> Option<Finding> {
     // If the evidence also has a failure of a known kind, a bare `OutOfMemoryError` is taken as a mention of that failure.
     let has_known = facts.evidence.broker_logs.iter().any(|log| !log.value.out_of_memory.is_empty());
     let errors: Vec<_> = details
@@ -12,7 +12,7 @@ pub(super) fn find(facts: &Facts<'_>, details: &Details) -> Option<Draft> {
         .filter(|error| !(has_known && error.value.trim_end_matches(':').ends_with("Error")))
         .collect();
     let message = &errors.first()?.value;
-    Some(Draft {
+    Some(Finding {
         id: "unknown-out-of-memory",
         severity: Severity::Critical,
         title: text!("OutOfMemoryError of unknown kind: {message}", "类型未知的 OutOfMemoryError：{message}"),

@@ -1,12 +1,12 @@
 //! Threads that are waiting to reserve direct memory in a thread dump, which shows exhaustion in progress.
 
-use super::{Draft, Facts, Severity, fixes, text};
+use super::{Facts, Finding, Severity, fixes, text};
 use crate::evidence::NativeUse;
 
 /// The maximum number of threads waiting for direct memory that the finding lists.
 const THREADS: usize = 8;
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
+pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     let mut evidence = Vec::new();
     let mut count = 0;
     for print in &facts.evidence.thread_prints {
@@ -20,7 +20,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Draft> {
     if evidence.is_empty() {
         return Vec::new();
     }
-    vec![Draft {
+    vec![Finding {
         id: "waiting-for-direct-memory",
         severity: Severity::Critical,
         title: text!(

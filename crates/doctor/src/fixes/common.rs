@@ -1,10 +1,10 @@
 //! Fixes that several rules recommend, each worded once. Values are written so that they can be pasted.
 
 use super::fix::{CAPTURE, DUMP, Fix, To};
-use crate::catalog::{CACHE_CAP, DIRECT, HEAP, MEMORY_OPTION, Side};
+use crate::catalog::{CACHE_CAP, DIRECT, Gauge, HEAP, MEMORY_OPTION, Side};
 use crate::causes::fetches::{DEFAULT_FETCH_BYTES, DEFAULT_PARTITION_BYTES, Fetches};
 use crate::causes::place::places;
-use crate::evidence::{Gauge, MemoryKind, ThreadRole};
+use crate::evidence::{MemoryKind, ThreadRole};
 use crate::format::human;
 use crate::jvm_plan::{JvmPlan, JvmTerm};
 use crate::language::{Text, text};

@@ -8,31 +8,6 @@ use crate::language::{Language, Text};
 pub(crate) const CAPTURE: &str = "capture";
 pub(crate) const DUMP: &str = "dump";
 
-/// A recommended fix.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Remedy {
-    /// The action that the fix asks the operator to take.
-    pub action: Text,
-    /// The most bytes that the fix frees, if that can be computed.
-    pub frees_bytes: Option<u64>,
-    /// Whether the fix needs a restart of the broker.
-    pub needs_restart: bool,
-    /// The fix's limitations or risks.
-    pub caution: Option<Text>,
-}
-
-impl Remedy {
-    /// Returns this recommended fix as JSON, with its texts in `language`.
-    pub(crate) fn to_json(&self, language: Language) -> Value {
-        json!({
-            "action": self.action.get(language),
-            "frees_bytes": self.frees_bytes,
-            "needs_restart": self.needs_restart,
-            "caution": self.caution.as_ref().map(|caution| caution.get(language)),
-        })
-    }
-}
-
 /// The new value of a setting, or only its direction if the evidence lacks a figure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum To {
@@ -48,13 +23,15 @@ pub(crate) struct Prediction {
     pub(crate) limit_bytes: u64,
 }
 
-/// A [`Remedy`] with its data.
+/// A recommended fix.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Fix {
-    pub(crate) action: Text,
-    pub(crate) frees_bytes: Option<u64>,
-    pub(crate) needs_restart: bool,
-    pub(crate) caution: Option<Text>,
+pub struct Fix {
+    pub action: Text,
+    /// The most bytes that the fix frees, if that can be computed.
+    pub frees_bytes: Option<u64>,
+    pub needs_restart: bool,
+    /// The fix's limitations or risks.
+    pub caution: Option<Text>,
     /// Fixes with the same subject are duplicates. By default it is the first setting that the fix changes.
     pub(crate) subject: Option<&'static str>,
     pub(crate) changes: Vec<(&'static str, To)>,
@@ -138,38 +115,22 @@ impl Fix {
         if let To::Value(value) = self.change(setting)? { Some(value) } else { None }
     }
 
-    pub(crate) fn remedy(&self) -> Remedy {
-        let Self { action, frees_bytes, needs_restart, caution, .. } = self.clone();
-        Remedy { action, frees_bytes, needs_restart, caution }
-    }
-}
-
-/// The data behind the remedies of a diagnosis. [`Remedy`] is a released struct, so it cannot have more fields.
-#[derive(Debug, Default)]
-pub(crate) struct Fixes(pub(crate) Vec<Fix>);
-
-impl Fixes {
-    pub(crate) fn of(&self, remedy: &Remedy) -> Option<&Fix> {
-        self.0.iter().find(|fix| fix.remedy() == *remedy)
+    /// What duplicates of this fix have in common.
+    pub(crate) fn key(&self) -> &str {
+        self.subject.unwrap_or(&self.action.en)
     }
 
-    pub(crate) fn subject<'a>(&self, remedy: &'a Remedy) -> &'a str {
-        self.of(remedy).and_then(|fix| fix.subject).unwrap_or(&remedy.action.en)
-    }
-
-    pub(crate) fn rejects_traffic(&self, remedy: &Remedy) -> bool {
-        self.of(remedy).is_some_and(|fix| fix.rejects_traffic)
-    }
-
-    pub(crate) fn json(&self, remedy: &Remedy, language: Language) -> Value {
-        let mut json = remedy.to_json(language);
-        if let Some(fix) = self.of(remedy) {
-            let changes = fix.keys().into_iter().map(|(key, value)| json!({"setting": key, "value": value}));
-            json["changes"] = changes.collect();
-            json["source"] = Some(fix.source).filter(|source| !source.is_empty()).into();
-            let fields = |it: Prediction| json!({"area": "heap", "used_bytes": it.used_bytes, "limit_bytes": it.limit_bytes});
-            json["predicted"] = fix.prediction.map(fields).into();
-        }
-        json
+    pub(crate) fn to_json(&self, language: Language) -> Value {
+        let changes = self.keys().into_iter().map(|(key, value)| json!({"setting": key, "value": value}));
+        let predicted = |it: Prediction| json!({"area": "heap", "used_bytes": it.used_bytes, "limit_bytes": it.limit_bytes});
+        json!({
+            "action": self.action.get(language),
+            "frees_bytes": self.frees_bytes,
+            "needs_restart": self.needs_restart,
+            "caution": self.caution.as_ref().map(|caution| caution.get(language)),
+            "changes": changes.collect::<Vec<_>>(),
+            "source": Some(self.source).filter(|source| !source.is_empty()),
+            "predicted": self.prediction.map(predicted),
+        })
     }
 }

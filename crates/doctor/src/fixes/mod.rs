@@ -8,4 +8,5 @@ pub(crate) mod trial;
 
 pub(crate) use crate::catalog::{CACHE_CAP, CONTAINER, DIRECT, HEAP, NATIVE};
 pub(crate) use common::*;
-pub(crate) use fix::{CAPTURE, DUMP, Fix, Fixes, To};
+pub use fix::Fix;
+pub(crate) use fix::{CAPTURE, DUMP, To};

@@ -34,8 +34,7 @@ use std::path::PathBuf;
 pub(crate) use crate::catalog::condition::SourceKind;
 use crate::catalog::{Cause, Process};
 pub(crate) use crate::catalog::{short, short_step};
-pub use crate::evidence::dump::{Scope, read_dump};
-use crate::format::{bytes, size};
+use crate::format::{exact, human};
 use crate::heap::pass::walk_whole;
 use crate::heap::{Heap, Progress};
 use crate::hprof::{Header, Origin};
@@ -276,7 +275,7 @@ fn find(
     let of_tree = Tree::NUMBERS_PER_OBJECT * lengths.objects;
     let file_bytes = 8 * lengths.objects as u64 + 4 * (of_tree as u64 + lengths.numbers() as u64);
     let directory = temporary::directory();
-    let (needed, place) = (size(file_bytes), plain(&directory.display().to_string()));
+    let (needed, place) = (human(file_bytes), plain(&directory.display().to_string()));
     let warning = if temporary::is_in_memory(&directory) {
         text!(
             ", which is in memory and counts toward a container's limit; set TMPDIR to a directory on a disk to avoid that",
@@ -288,7 +287,7 @@ fn find(
     tell(&text!(
         "the graph of {objects} objects takes {needed} of temporary space in {place}{warning}",
         "{objects} 个对象的引用图需要 {place} 中 {needed} 的临时空间{warning}",
-        objects = bytes(classes.census.objects);
+        objects = exact(classes.census.objects);
         warning
     ));
     let mut scratch = match Scratch::new(&directory, file_bytes) {

@@ -12,7 +12,7 @@ use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 
-use crate::format::size;
+use crate::format::human;
 
 /// Disk space that is left to others: the doctor may run beside a broker.
 const SPARE_BYTES: u64 = 16 << 20;
@@ -26,13 +26,13 @@ impl Scratch {
     pub(super) fn new(directory: &Path, bytes: u64) -> io::Result<Self> {
         // Check the file size limit (`ulimit -f`) first, because exceeding it raises a signal instead of returning an error.
         if let Some(limit) = getrlimit(Resource::Fsize).current.filter(|limit| *limit < bytes) {
-            return Err(io::Error::other(format!("ulimit -f allows only {}", size(limit))));
+            return Err(io::Error::other(format!("ulimit -f allows only {}", human(limit))));
         }
         let mut file: File = tempfile::tempfile_in(directory)?;
         let disk = fstatvfs(&file)?;
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
         if disk.f_blocks > 0 && free < bytes.saturating_add(SPARE_BYTES) {
-            return Err(io::Error::other(format!("only {} is free", size(free))));
+            return Err(io::Error::other(format!("only {} is free", human(free))));
         }
         match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
             Err(Errno::OPNOTSUPP) => io::copy(&mut io::repeat(0).take(bytes), &mut file).map(drop)?,

@@ -2,7 +2,6 @@
 
 use std::collections::{HashMap, HashSet};
 use std::io;
-use std::path::Path;
 
 use crate::DoctorError;
 use crate::hprof::{FieldType, Header, Origin, Part, Place, split};
@@ -73,15 +72,7 @@ impl Heap {
     /// # Errors
     /// The file cannot be read, or is no heap dump of a JVM. A dump that is corrupt after its header is not an error:
     /// `Condition` says what could not be read.
-    pub fn read(path: &Path, options: &Options, progress: &Progress) -> Result<Self, DoctorError> {
-        Self::read_origin(&Origin::open(path)?, options, progress)
-    }
-
-    /// Reads a dump that is already open.
-    ///
-    /// # Errors
-    /// As [`Heap::read`].
-    pub fn read_origin(origin: &Origin, options: &Options, progress: &Progress) -> Result<Self, DoctorError> {
+    pub fn read(origin: &Origin, options: &Options, progress: &Progress) -> Result<Self, DoctorError> {
         let header = Header::read(origin)?;
         let threads = match options.threads {
             0 => std::thread::available_parallelism().map_or(1, |count| count.get().min(8)),

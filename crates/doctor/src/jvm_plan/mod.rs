@@ -16,7 +16,7 @@ use crate::language::{Text, text};
 
 pub(crate) use inputs::main_settings;
 pub use inputs::{assumptions, invalid_settings};
-pub use render::{json, plan_text_assuming, plan_text_with_window, text as plan_text};
+pub use render::{json, plan_text};
 pub use what_if::WhatIf;
 
 /// The direct memory that a network thread of a TLS listener caches. It transfers 16 KiB of ciphertext at a time.
@@ -128,16 +128,12 @@ impl JvmPlan {
 
     /// Whether the peak direct memory fits the limit and the threads' buffer caches stay under 70 % of that limit. Reports,
     /// plans and `--verify` all use this criterion.
-    pub fn has_margin(&self) -> bool {
-        self.excess_bytes() == 0
-            && u128::from(self.kept_bytes()) * 100 < u128::from(self.limit_bytes) * u128::from(KEPT_PERCENT)
-    }
-
-    /// Like [`Self::has_margin`]. The caches of the agent's windows need no margin, because the agent frees them before any
-    /// allocation fails.
-    #[doc(hidden)]
-    pub fn has_margin_with(&self, window_bytes: Option<u64>) -> bool {
-        self.has_margin() || (window_bytes.is_some() && self.excess_bytes() == 0)
+    ///
+    /// The caches of the agent's windows need no margin, because the agent frees them before any allocation fails.
+    pub fn has_margin(&self, window_bytes: Option<u64>) -> bool {
+        let is_low =
+            u128::from(self.kept_bytes()) * 100 < u128::from(self.limit_bytes) * u128::from(KEPT_PERCENT);
+        self.excess_bytes() == 0 && (is_low || window_bytes.is_some())
     }
 
     /// The largest `socket.request.max.bytes` with which the estimate stays under 70 % of the direct memory limit.

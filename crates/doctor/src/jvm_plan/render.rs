@@ -17,7 +17,13 @@ struct Shown<'p> {
 }
 
 /// The plan as JSON; the schema is documented in `docs/reference/doctor.md`.
-pub fn json(plan: &JvmPlan, problems: &[Problem], language: Language) -> Value {
+pub fn json(
+    plan: &JvmPlan,
+    window_bytes: Option<u64>,
+    problems: &[Problem],
+    assumed: &[Text],
+    language: Language,
+) -> Value {
     let breaking = plan.breaking();
     let terms = plan.terms.iter().enumerate().map(|(index, term)| {
         value!({
@@ -42,7 +48,9 @@ pub fn json(plan: &JvmPlan, problems: &[Problem], language: Language) -> Value {
         "kept_bytes": plan.kept_bytes(),
         "excess_bytes": plan.excess_bytes(),
         "fits": plan.excess_bytes() == 0,
-        "has_margin": plan.has_margin(),
+        "has_margin": plan.has_margin(window_bytes),
+        "window_bytes": window_bytes,
+        "assumed": assumed.iter().map(|text| text.get(language)).collect::<Vec<_>>(),
         "fitting_socket_request_max_bytes": plan.fitting_request_bytes(),
         "tls_listeners": plan.tls_listeners,
         "tls_connection_bytes": TLS_CONNECTION_BYTES,
@@ -52,26 +60,8 @@ pub fn json(plan: &JvmPlan, problems: &[Problem], language: Language) -> Value {
 }
 
 /// Renders the direct memory estimate for a terminal. `peers` is the number of brokers replicated from, and `has_file` says
-/// whether any settings were given.
-pub fn text(plan: &JvmPlan, problems: &[Problem], peers: u64, has_file: bool, layout: Layout) -> String {
-    plan_text_assuming(plan, problems, &[], peers, has_file, layout)
-}
-
-/// Renders the JVM memory plan as terminal text, with its [`super::assumptions`] beside the verdict.
-pub fn plan_text_assuming(
-    plan: &JvmPlan,
-    problems: &[Problem],
-    assumed: &[Text],
-    peers: u64,
-    has_file: bool,
-    layout: Layout,
-) -> String {
-    plan_text_with_window(plan, None, problems, assumed, peers, has_file, layout)
-}
-
-/// Like [`plan_text_assuming`], for a broker that runs with the agent if `window_bytes` is set.
-#[doc(hidden)]
-pub fn plan_text_with_window(
+/// whether any settings were given. `window_bytes` is set for a broker that runs with the agent.
+pub fn plan_text(
     plan: &JvmPlan,
     window_bytes: Option<u64>,
     problems: &[Problem],
@@ -100,7 +90,7 @@ pub fn plan_text_with_window(
     }
     out.push('\n');
     let breaking = plan.breaking();
-    let shown = Shown { plan, breaking: &breaking, has_margin: plan.has_margin_with(window_bytes) };
+    let shown = Shown { plan, breaking: &breaking, has_margin: plan.has_margin(window_bytes) };
     shown.terms(&mut out, layout);
     out.push('\n');
     shown.sums(&mut out, layout);
@@ -284,7 +274,7 @@ mod tests {
     #[test]
     fn the_text_names_the_terms_that_break_the_limit_and_what_fits() {
         let (broken, problems) = plan("num.network.threads=80\nnum.partitions=x\n");
-        let shown = text(&broken, &problems, 2, true, wide(Language::English));
+        let shown = plan_text(&broken, None, &problems, &[], 2, true, wide(Language::English));
         assert!(
             shown.contains(
                 "! network threads (PLAINTEXT)     80 ×   104,857,600 =    8,388,608,000 =   7.81 GiB"
@@ -296,13 +286,13 @@ mod tests {
                 && shown.contains("Largest terms: network threads (PLAINTEXT).")
         );
         assert!(shown.contains("-Xmx, because") && shown.contains("line 2: "), "{shown}");
-        let shown = text(&broken, &problems, 2, true, wide(Language::Chinese));
+        let shown = plan_text(&broken, None, &problems, &[], 2, true, wide(Language::Chinese));
         assert!(
             shown.contains("超限的项：网络线程（PLAINTEXT）。") && shown.contains("第 2 行："),
             "{shown}"
         );
         let (fits, problems) = plan("");
-        let shown = text(&fits, &problems, 0, false, wide(Language::English));
+        let shown = plan_text(&fits, None, &problems, &[], 0, false, wide(Language::English));
         assert!(
             shown.contains("It fits") && shown.contains("--peers") && shown.contains("Kafka's defaults"),
             "{shown}"
@@ -316,7 +306,15 @@ mod tests {
         let (broken, problems) = plan(hostile);
         for language in [Language::English, Language::Chinese] {
             for width in [40, 60, 80, 100, 140] {
-                let shown = text(&broken, &problems, 0, true, Layout { width, colour: false, language });
+                let shown = plan_text(
+                    &broken,
+                    None,
+                    &problems,
+                    &[],
+                    0,
+                    true,
+                    Layout { width, colour: false, language },
+                );
                 for row in shown.lines() {
                     assert!(text_columns(row) <= width, "{width}: {row}");
                 }
@@ -329,14 +327,14 @@ mod tests {
     #[test]
     fn sums_are_exact_bytes_beside_one_binary_unit() {
         let (readers, _) = plan("remote.log.storage.system.enable=true\nremote.log.reader.threads=100\n");
-        let shown = text(&readers, &[], 2, true, wide(Language::English));
+        let shown = plan_text(&readers, None, &[], &[], 2, true, wide(Language::English));
         assert!(shown.contains("100 ×    57,671,680 =    5,767,168,000 =   5.37 GiB"), "{shown}");
     }
 
     #[test]
     fn json_says_the_same() {
         let (broken, problems) = plan("num.network.threads=80\n");
-        let value = json(&broken, &problems, Language::English);
+        let value = json(&broken, None, &problems, &[], Language::English);
         assert_eq!(value["fits"], false);
         assert_eq!(value["terms"][0]["breaks_limit"], true);
         assert_eq!(value["terms"][0]["peak_bytes"], 8_388_608_000u64);

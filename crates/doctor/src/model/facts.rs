@@ -654,10 +654,7 @@ mod tests {
     use super::*;
 
     fn limit(texts: &[&str]) -> Option<(u64, LimitReason)> {
-        let mut evidence = Evidence::default();
-        for text in texts {
-            evidence.read(Path::new("x"), text.as_bytes());
-        }
+        let evidence = crate::findings::tests::bundle(texts).evidence;
         Facts::of(&evidence, &[]).limit.map(|limit| limit.value)
     }
 
@@ -692,8 +689,7 @@ mod tests {
     #[test]
     fn the_fullest_of_several_processes_is_the_pool() {
         let used = |text: &str| {
-            let mut evidence = Evidence::default();
-            evidence.read(Path::new("x"), text.as_bytes());
+            let evidence = crate::findings::tests::bundle(&[&text]).evidence;
             let pool = Facts::of(&evidence, &[]).pool_used?;
             Some((pool.value, pool.proofs.first()?.line, pool.proofs.first()?.says.en.clone()))
         };
@@ -722,9 +718,8 @@ mod tests {
         for (text, cap) in
             [("1048576", Some(1 << 20)), ("1m", None), ("-1", None), ("0", Some(0)), ("0x10", None)]
         {
-            let mut evidence = Evidence::default();
             let text = format!("java.version=17\njdk.nio.maxCachedBufferSize={text}\n");
-            evidence.read(Path::new("x"), text.as_bytes());
+            let evidence = crate::findings::tests::bundle(&[&text]).evidence;
             assert_eq!(Facts::of(&evidence, &[]).max_cached_buffer(), cap, "{text}");
         }
     }

@@ -10,20 +10,22 @@
 //! | the JVM itself | Native Memory Tracking; otherwise 128 MiB plus 1/16 of the heap is assumed |
 //! | native | the remainder of the [`Footprint`] |
 
-pub(crate) mod agent;
+pub mod agent;
 pub(crate) mod facts;
 mod footprint;
 pub(crate) mod owner;
 pub(crate) mod protocol;
 pub(crate) mod threads;
 
-pub(crate) use facts::{Cited, Facts, LimitReason, Proof};
+pub(crate) use facts::proof_json;
+pub use facts::{Cited, Dump, Facts, LimitReason, Proof};
 use footprint::Footprint;
 use owner::{Owner, is_broker, is_client};
 pub(crate) use protocol::decode_size;
 
 use crate::account::Class;
-use crate::evidence::{Details, Gauge, Kernel, MemoryKind, Metric, OutOfMemory, Sign};
+use crate::catalog::Gauge;
+use crate::evidence::{Details, Kernel, MemoryKind, Metric, OutOfMemory, Sign};
 use crate::format::exact;
 use crate::graph::{HeapUse, Holders, most_telling};
 use crate::language::{Text, text};

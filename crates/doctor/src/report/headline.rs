@@ -5,7 +5,7 @@ use crate::account::{Account, Class};
 use crate::findings::{Finding, Severity};
 use crate::language::{Text, text};
 
-use crate::format::{bytes, size};
+use crate::format::{exact, human};
 
 /// The number of findings of each severity that occurs, the most severe first.
 pub(super) fn counts(findings: &[Finding]) -> Vec<(Severity, usize)> {
@@ -19,11 +19,11 @@ pub(super) fn counts(findings: &[Finding]) -> Vec<(Severity, usize)> {
 /// A sentence on a dump's direct memory use and its largest holder.
 pub(super) fn standing(account: &Account) -> Text {
     let used = account.direct.counted.map_or(account.direct.found.bytes, |pool| pool.used_bytes);
-    let (exact, readable) = (bytes(used), size(used));
+    let (exact, readable) = (exact(used), human(used));
     let pool = match (account.limit_bytes.filter(|limit| *limit > 0), account.left_bytes) {
         (Some(limit), Some(left)) => {
             let share = used as f64 * 100.0 / limit as f64;
-            let (limit, left) = (bytes(limit), bytes(left));
+            let (limit, left) = (exact(limit), exact(left));
             text!(
                 "The direct pool uses {exact} of {limit} bytes ({share:.1} %), with {left} free",
                 "直接内存池已用 {exact} 字节，上限 {limit} 字节（{share:.1} %），剩余 {left} 字节"
@@ -38,7 +38,7 @@ pub(super) fn standing(account: &Account) -> Text {
     let outside = match outside {
         0 => Text::verbatim(""),
         _ => {
-            let outside = bytes(outside);
+            let outside = exact(outside);
             text!(
                 "; another {outside} bytes of temporary buffers are outside the pool",
                 "，另有 {outside} 字节临时缓冲区不计入任何池"
@@ -52,7 +52,7 @@ pub(super) fn standing(account: &Account) -> Text {
     let owner = account.owners.iter().find(|owner| !matches!(owner.class, Class::Mapped | Class::Image));
     match (most, owner) {
         (Some(group), _) => {
-            let (name, sum) = (group.label(), bytes(group.spread.sum));
+            let (name, sum) = (group.label(), exact(group.spread.sum));
             let (count, threads) = (group.spread.count, group.threads);
             text!(
                 "{pool}{outside}. Largest share: {name}, {sum} bytes in {count} of {threads} threads.",
@@ -61,7 +61,7 @@ pub(super) fn standing(account: &Account) -> Text {
             )
         }
         (None, Some(owner)) => {
-            let (name, sum) = (&owner.name, bytes(owner.sum.bytes));
+            let (name, sum) = (&owner.name, exact(owner.sum.bytes));
             text!(
                 "{pool}{outside}. Largest share: {name}, {sum} bytes.",
                 "{pool}{outside}。其中最多的是 {name}：{sum} 字节。";

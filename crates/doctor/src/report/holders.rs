@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::model::{Block, Cell, Chart, Kind, Note, Section, Table, Tone};
 use crate::catalog::condition::Input;
 use crate::causes::describe::{facts, path, source_kind};
-use crate::format::{bytes, size};
+use crate::format::{exact, human};
 use crate::graph::{FailedThread, HeapUse, Holder, Level, short, short_step};
 use crate::language::{Language, Text, text};
 
@@ -47,9 +47,9 @@ pub(crate) fn section(heap: &HeapUse) -> Section {
     let rows = holders.largest.iter().take(ROWS).map(|holder| {
         vec![
             Cell::Text(short_step(&holder.field).into()),
-            Cell::Text(size(holder.bytes).into()),
+            Cell::Text(human(holder.bytes).into()),
             Cell::Share(holder.bytes as f64 / holders.live_bytes.max(1) as f64),
-            Cell::Text(size(holder.retained_bytes).into()),
+            Cell::Text(human(holder.retained_bytes).into()),
             holder.entries.as_ref().map_or(Cell::Nothing, |(_, count)| Cell::Count(*count)),
         ]
     });
@@ -76,7 +76,7 @@ pub(crate) fn section(heap: &HeapUse) -> Section {
         blocks.push(steps(text!("path {rank}", "路径 {rank}"), path(holder), 0));
         if holder.bytes >= holders.live_bytes / 10 {
             let classes = holder.classes.iter().map(|class| {
-                format!("{} × {} ({})", bytes(class.objects), short(&class.name), size(class.bytes))
+                format!("{} × {} ({})", exact(class.objects), short(&class.name), human(class.bytes))
             });
             let classes = classes.collect::<Vec<_>>().join(", ");
             blocks.push(note(

@@ -104,11 +104,6 @@ impl Serialize for Allocations<'_> {
     }
 }
 
-/// The account as a JSON value in memory, for accounts that are not large.
-pub fn json(heap: &Heap, account: &Account, language: Language) -> Value {
-    serde_json::to_value(Json { heap, account, language }).unwrap_or_default()
-}
-
 /// Builds all parts of a heap dump's JSON report except the list of allocations.
 fn sums(heap: &Heap, account: &Account, language: Language) -> Value {
     let condition = &heap.condition;
@@ -237,12 +232,17 @@ mod tests {
 
     use super::*;
     use crate::compare::{Side, compare, comparison_json};
-    use crate::findings::{Dump, Facts, diagnose};
+    use crate::diagnosis::{Diagnosis, verify};
     use crate::jvm_plan::{JvmInputs, jvm_plan};
+    use crate::model::Dump;
     use crate::report::html::tests::{heap, texts};
-    use crate::verify::{Options, verify};
+    use crate::verify::Options;
 
     const DOCS: &str = include_str!("../../../../docs/reference/doctor.md");
+
+    fn json(heap: &Heap, account: &Account) -> Value {
+        serde_json::to_value(Json { heap, account, language: Language::English }).unwrap()
+    }
 
     /// Returns the section of the reference documentation that has this title.
     fn section(title: &str) -> &'static str {
@@ -295,11 +295,11 @@ mod tests {
         heap.condition.problems.push(crate::hprof::Problem { at: 7, what: crate::language::text!("x", "x") });
         heap.statics.cleaner_list = Some((7, 5));
         let account = Account::of(&heap);
-        let report = json(&heap, &account, Language::English);
+        let report = json(&heap, &account);
         documented(&report, &["JSON", "Heap dump analysis"]);
         assert_eq!(rows("JSON").difference(&names(&report)).collect::<Vec<_>>(), Vec::<&&str>::new());
         let dumps = [Dump { path: &heap.condition.path, heap: &heap, account: &account }];
-        for finding in diagnose(&evidence, &dumps) {
+        for finding in Diagnosis::of(&evidence, &dumps).findings {
             documented(&finding.to_json(Language::English), &["JSON"]);
         }
         let side = || Side::of(&evidence, &dumps);
@@ -308,9 +308,9 @@ mod tests {
         let (missing, there) = (rows("Comparing captures"), names(&comparison));
         let missing = missing.difference(&there).collect::<Vec<_>>();
         assert_eq!(missing, [&"after_files", &"before_files"], "which the command adds");
-        let verification = verify(&Facts::of(&evidence, &dumps), &Options::default());
+        let verification = verify(&evidence, &dumps, &Options::default());
         documented(&verification.to_json(Language::English), &["Verifying a fix"]);
-        let settings = &evidence.server_properties.last().unwrap().value;
+        let settings = &evidence.evidence.server_properties.last().unwrap().value;
         let inputs = JvmInputs {
             properties: settings,
             heap_bytes: 1 << 30,
@@ -318,9 +318,9 @@ mod tests {
             peers: 1,
             max_cached_buffer_bytes: None,
         };
-        let problems = &evidence.files[1].problems;
+        let problems = &evidence.evidence.files[1].problems;
         documented(
-            &crate::jvm_plan::json(&jvm_plan(&inputs), problems, Language::English),
+            &crate::jvm_plan::json(&jvm_plan(&inputs), None, problems, &[], Language::English),
             &["Planning direct memory"],
         );
     }
@@ -332,7 +332,7 @@ mod tests {
         let bytes = (1_u64 << 53) + 1;
         heap.allocations[0].bytes = bytes;
         heap.allocations[0].capacity = bytes;
-        let text = json(&heap, &Account::of(&heap), Language::English).to_string();
+        let text = json(&heap, &Account::of(&heap)).to_string();
         assert!(
             text.contains(&format!("\"bytes\":{bytes}")) && text.contains(&format!("\"sum_bytes\":{bytes}"))
         );

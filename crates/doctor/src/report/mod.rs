@@ -8,13 +8,8 @@ mod json;
 pub(crate) mod model;
 mod text;
 
-pub use crate::compare::comparison_html;
-pub use crate::format::{bytes, size, size_with_decimals};
-pub use crate::terminal::{Layout, plain};
-pub use html::{escape_html, html, verification_html};
-pub use json::{Json, json};
-pub use text::text;
-
-pub(crate) use html::{Summary, html_with_summary, sections_html};
+pub(crate) use html::{Summary, html, sections_html};
+pub use html::{escape_html, verification_html};
+pub use json::Json;
 pub(crate) use json::books;
 pub(crate) use text::{dump_text, section};

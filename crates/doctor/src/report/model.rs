@@ -6,7 +6,7 @@ use crate::graph::Icicle;
 use crate::heap::{Allocation, Books, Heap, Held};
 use crate::language::{Text, text};
 
-use crate::format::{bytes, moment, signed, size};
+use crate::format::{exact, human, moment, signed};
 
 /// A report's list of thread groups may be this many times as long as its other lists. A broker has dozens of thread groups,
 /// but a limit is needed because arbitrary thread names can form any number of groups.
@@ -187,7 +187,7 @@ pub(crate) fn label(class: Class, books: Books) -> Text {
 }
 
 fn counted(value: u64, one: &str, many: &str, zh: &str) -> Text {
-    let count = bytes(value);
+    let count = exact(value);
     let of = if value == 1 { one } else { many };
     text!("{count} {of}", "{count} {zh}")
 }
@@ -197,7 +197,7 @@ fn buffers(value: u64) -> Text {
 }
 
 fn sized(value: u64) -> Text {
-    let (exact, readable) = (bytes(value), size(value));
+    let (exact, readable) = (exact(value), human(value));
     text!("{exact} ({readable})", "{exact}（{readable}）")
 }
 
@@ -244,7 +244,7 @@ fn head(heap: &Heap) -> Vec<Note> {
         members => text!(
             ", from {stored} of gzip in {members}",
             "，由 {stored} 的 gzip 解压（{members}）",
-            stored = size(condition.stored_bytes),
+            stored = human(condition.stored_bytes),
             members = counted(members as u64, "member", "members", "个成员")
         ),
     };
@@ -262,8 +262,8 @@ fn head(heap: &Heap) -> Vec<Note> {
         plain(text!(
             "heap dump of {size} ({exact} bytes){packed}, taken {moment}",
             "堆转储 {size}（{exact} 字节）{packed}，生成于 {moment}",
-            size = size(condition.size_bytes),
-            exact = bytes(condition.size_bytes),
+            size = human(condition.size_bytes),
+            exact = exact(condition.size_bytes),
             moment = moment(condition.time_ms);
             packed
         )),
@@ -275,7 +275,7 @@ fn head(heap: &Heap) -> Vec<Note> {
     ];
     let mut warn = |text: Text| notes.push(warning(text));
     if let Some(missing) = condition.truncated {
-        let missing = bytes(missing);
+        let missing = exact(missing);
         warn(text!(
             "the dump is truncated: at least {missing} bytes are missing at the end",
             "转储被截断：末尾至少缺少 {missing} 字节"
@@ -289,7 +289,7 @@ fn head(heap: &Heap) -> Vec<Note> {
     condition.gzip_problem.iter().for_each(|problem| warn(problem.clone()));
     for problem in condition.problems.iter().take(5) {
         let what = &problem.what;
-        warn(text!("at byte {at}: {what}", "第 {at} 字节处：{what}", at = bytes(problem.at); what));
+        warn(text!("at byte {at}: {what}", "第 {at} 字节处：{what}", at = exact(problem.at); what));
     }
     let more = condition.more_problems + condition.problems.len().saturating_sub(5) as u64;
     if more > 0 {
@@ -408,8 +408,8 @@ fn remarks(heap: &Heap, account: &Account) -> Vec<Note> {
         notes.push(warning(text!(
             "{bytes} bytes ({size}) of temporary buffers are outside the pool: neither its metrics nor its limit cover them",
             "{bytes} 字节（{size}）的临时缓冲区不在任何池中：指标和上限都看不到它们",
-            bytes = bytes(account.uncounted_temporary.bytes),
-            size = size(account.uncounted_temporary.bytes)
+            bytes = exact(account.uncounted_temporary.bytes),
+            size = human(account.uncounted_temporary.bytes)
         )));
     }
     let unheld = heap.unheld;
@@ -481,8 +481,8 @@ fn reconciled(name: &Text, source: &str, pool: &Reconciled) -> Option<Note> {
     let text = text!(
         "{name}: {bytes} bytes ({size}) in {buffers} according to {source}: {verdict}",
         "{name}：{source} 计 {buffers}，{bytes} 字节（{size}）：{verdict}",
-        bytes = bytes(counted.used_bytes),
-        size = size(counted.used_bytes);
+        bytes = exact(counted.used_bytes),
+        size = human(counted.used_bytes);
         name, buffers, verdict
     );
     Some(if same { good(text) } else { warning(text) })
@@ -572,7 +572,7 @@ fn groups(account: &Account, limit: usize) -> Option<Section> {
     }
     for group in account.groups.iter().filter(|group| group.with_cache > group.spread.count).take(limit) {
         let more = group.with_cache - group.spread.count;
-        let (name, count) = (group.label(), bytes(more));
+        let (name, count) = (group.label(), exact(more));
         let have = if more == 1 { "has" } else { "have" };
         blocks.push(Block::Note(plain(text!(
             "{name}: {count} more used a buffer earlier and {have} none now",
@@ -616,7 +616,7 @@ fn largest(heap: &Heap, account: &Account, rows: usize) -> Option<Section> {
             Held::Unknown => text!("no holder found", "未找到持有者"),
         };
         let last = match allocation.held {
-            Held::Cached(_) => Cell::Text(Text::verbatim(size(allocation.limit))),
+            Held::Cached(_) => Cell::Text(Text::verbatim(human(allocation.limit))),
             _ => Cell::Nothing,
         };
         vec![Cell::Text(who), Cell::Bytes(allocation.capacity), last]
@@ -682,6 +682,6 @@ fn proofs(account: &Account) -> Option<Section> {
 
 /// Returns the note below a truncated list in a report, which says that `count` more entries exist.
 pub(crate) fn more(count: u64) -> Text {
-    let count = bytes(count);
+    let count = exact(count);
     text!("and {count} more (--format json lists all)", "另有 {count} 项（--format json 列出全部）")
 }

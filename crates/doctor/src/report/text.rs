@@ -7,19 +7,13 @@ use crate::heap::Heap;
 use crate::language::{Text, text};
 
 use super::model::{Block, Cell, Judged, Kind, Note, Section, Sections, Table, Tone, Way, more};
-use crate::format::{bytes, signed, size, unit};
+use crate::format::{exact, human, signed, unit};
 use crate::terminal::{Layout, fit, plain, table, text_columns, title, wrap};
 
 /// The maximum number of rows that are shown of a list that can have any length.
 const ROWS: usize = 10;
 
-/// Renders the native memory breakdown of one heap dump as terminal text. Strings from the dump cannot inject control
-/// sequences.
-pub fn text(heap: &Heap, account: &Account, layout: Layout) -> String {
-    dump_text(heap, account, false, layout)
-}
-
-/// As [`text`], but brief if the heap failed and native memory did not matter.
+/// Renders the native memory of one heap dump, briefly if the heap failed and native memory did not matter.
 pub(crate) fn dump_text(heap: &Heap, account: &Account, has_heap_failed: bool, layout: Layout) -> String {
     let mut model = Sections::of(heap, account, ROWS);
     if has_heap_failed {
@@ -110,14 +104,14 @@ fn rows(out: &mut String, of: &Table, layout: Layout) {
         .map(|row| {
             let cells = row.iter().zip(&of.heads).flat_map(|(cell, (kind, _))| match (cell, kind) {
                 (Cell::Bytes(value), Kind::Sizes) => vec![format!("{:.2}", *value as f64 / one as f64)],
-                (Cell::Bytes(value), Kind::Exact) => vec![bytes(*value)],
-                (Cell::Bytes(value), _) => vec![bytes(*value), size(*value)],
+                (Cell::Bytes(value), Kind::Exact) => vec![exact(*value)],
+                (Cell::Bytes(value), _) => vec![exact(*value), human(*value)],
                 (Cell::Nothing, _) => vec![String::new()],
                 (Cell::Text(text), _) => vec![layout.say(text)],
                 (Cell::Part(text), _) => vec![format!("  {}", layout.say(text))],
-                (Cell::Count(count), _) => vec![bytes(*count)],
+                (Cell::Count(count), _) => vec![exact(*count)],
                 (Cell::Of(part, whole), _) => {
-                    let (part, whole) = (bytes(*part), bytes(*whole));
+                    let (part, whole) = (exact(*part), exact(*whole));
                     vec![layout.say(&text!("{part} of {whole}", "{part}/{whole}"))]
                 }
                 (Cell::Difference(difference), _) => vec![signed(*difference)],
@@ -132,7 +126,7 @@ fn rows(out: &mut String, of: &Table, layout: Layout) {
 
 fn way(out: &mut String, way: &Way, layout: Layout) {
     let name = fit(&plain(&way.name), layout.width.saturating_sub(48).max(20));
-    let (exact, readable, count) = (bytes(way.bytes), size(way.bytes), bytes(way.buffers));
+    let (exact, readable, count) = (exact(way.bytes), human(way.bytes), exact(way.buffers));
     let buffers = if way.buffers == 1 { "buffer" } else { "buffers" };
     let says = text!(
         "{name}: {exact} bytes ({readable}) in {count} {buffers}",

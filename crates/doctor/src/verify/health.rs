@@ -2,7 +2,8 @@
 //! fall behind.
 
 use super::{Check, HEALTH_CHECKS};
-use crate::evidence::{Details, Gauge};
+use crate::catalog::Gauge;
+use crate::evidence::Details;
 use crate::language::{Text, text};
 use crate::model::Facts;
 use crate::model::threads::{Load, POOLS};

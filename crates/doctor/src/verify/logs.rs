@@ -3,7 +3,10 @@
 use super::next::with_step;
 use super::{Check, NO_CRITICAL_FINDING};
 use crate::evidence::MemoryKind;
-use crate::findings::{Facts, Finding, Severity, Text, exact, text};
+use crate::findings::{Finding, Severity};
+use crate::format::exact;
+use crate::language::{Text, text};
+use crate::model::Facts;
 
 /// The findings that have a check of their own, to which the user's options apply.
 const CHECKED: [&str; 4] =

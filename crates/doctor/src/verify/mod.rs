@@ -18,7 +18,9 @@ pub use render::text as verification_text;
 pub use series::Order;
 
 use crate::evidence::{Bundle, date_ms};
-use crate::findings::{Facts, Finding, Language, Proof, Text, diagnose, text};
+use crate::findings::Finding;
+use crate::language::{Language, Text, text};
+use crate::model::{Facts, Proof};
 use series::Scrapes;
 
 /// The user's options for a verification.
@@ -170,11 +172,9 @@ pub const CHECKS: [&str; 11] = [
 ];
 
 /// The checks of whether a change has harmed the broker. A verification lists one only if it has evidence or is required.
-#[doc(hidden)]
 pub const HEALTH_CHECKS: [&str; 3] = ["threads-idle", "remote-reads", "replication"];
 
 /// The check that fails on a critical finding. A verification lists it only if there is one.
-#[doc(hidden)]
 pub const NO_CRITICAL_FINDING: &str = "no-critical-finding";
 
 impl Verification {
@@ -204,7 +204,7 @@ impl Verification {
             .iter()
             .map(|check| {
                 let evidence: Vec<_> =
-                    check.evidence.iter().map(|proof| crate::findings::proof_json(proof, language)).collect();
+                    check.evidence.iter().map(|proof| crate::model::proof_json(proof, language)).collect();
                 let numbers: serde_json::Map<_, _> =
                     check.numbers.iter().map(|(name, value)| ((*name).to_owned(), (*value).into())).collect();
                 json!({
@@ -241,14 +241,8 @@ pub fn moment_ms(text: &str) -> Option<i64> {
     date_ms(text).filter(|_| fits)
 }
 
-/// Checks the evidence against every acceptance criterion of a direct memory fix, and fails on any critical finding.
-pub fn verify(facts: &Facts<'_>, options: &Options) -> Verification {
-    verify_findings(facts, &Bundle::default(), &diagnose(facts.evidence, &facts.dumps), options)
-}
-
-/// As [`verify`], with the details of a bundle and the findings of its [`crate::diagnosis::Diagnosis`].
-#[doc(hidden)]
-pub fn verify_findings(
+/// Runs every check. `findings` are those of the report.
+pub(crate) fn judge(
     facts: &Facts<'_>,
     bundle: &Bundle,
     findings: &[Finding],

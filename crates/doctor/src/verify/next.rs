@@ -1,8 +1,8 @@
 //! Says what to do about a check that has failed.
 
-use crate::findings::{Facts, Text, text};
 use crate::fixes::CAP_BYTES;
-use crate::model::agent;
+use crate::language::{Text, text};
+use crate::model::{Facts, agent};
 
 /// The next step for the check `id`. The check of the findings has that of its finding.
 pub(super) fn step(id: &str, facts: &Facts<'_>) -> Option<Text> {

@@ -2,7 +2,9 @@
 
 use super::series::{At, Course, Order, Scrapes, proof};
 use super::{Check, Outcome};
-use crate::findings::{Facts, Proof, Text, exact, text};
+use crate::format::exact;
+use crate::language::{Text, text};
+use crate::model::{Facts, Proof};
 
 /// The thresholds of the recommended alerts, in percent of the direct memory limit, each with the name of its check.
 const LEVELS: [(u64, &str); 3] =

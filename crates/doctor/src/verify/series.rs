@@ -8,7 +8,9 @@
 use std::collections::{BTreeMap, HashMap};
 
 use crate::evidence::{Metric, Point, as_bytes, date_ms};
-use crate::findings::{Facts, Proof, Text, exact};
+use crate::format::exact;
+use crate::language::Text;
+use crate::model::{Facts, Proof};
 
 /// Process start times closer than this are the same start, because exporters round them.
 const SAME_START_MS: i64 = 2_000;
@@ -263,10 +265,9 @@ mod tests {
     const USED: &str = "jvm_buffer_pool_used_bytes{pool=\"direct\"}";
 
     fn values(files: &[(&str, String)], times: &[Option<i64>]) -> (Vec<u64>, Order) {
-        let mut evidence = Evidence::default();
-        for (name, text) in files {
-            evidence.read(Path::new(name), text.as_bytes());
-        }
+        let evidence =
+            crate::evidence::Bundle::of_readers(files.iter().map(|(name, text)| (name, text.as_bytes())))
+                .evidence;
         let scrapes = Scrapes::of(&Facts::of(&evidence, &[]), times);
         let values = scrapes.used.first().map(|course| course.values.iter().map(|at| at.value).collect());
         (values.unwrap_or_default(), scrapes.order)
@@ -313,8 +314,7 @@ mod tests {
         let text = ["NaN", "+Inf", "-Inf", "-5", "1e308", "7 -1", "8 1e300", "9 NaN"]
             .map(|value| format!("{USED} {value}\n"))
             .concat();
-        let mut evidence = Evidence::default();
-        evidence.read(Path::new("x"), text.as_bytes());
+        let evidence = crate::findings::tests::bundle(&[&text]).evidence;
         let scrapes = Scrapes::of(&Facts::of(&evidence, &[]), &[]);
         assert_eq!(scrapes.unusable, 4);
         let seen: Vec<_> = scrapes.used[0].values.iter().map(|at| at.value).collect();
@@ -328,8 +328,7 @@ mod tests {
     fn processes_are_kept_apart() {
         let text = "jvm_buffer_pool_used_bytes{pool=\"direct\",instance=\"a\"} 1\n\
                     jvm_buffer_pool_used_bytes{pool=\"direct\",instance=\"b\"} 9\n";
-        let mut evidence = Evidence::default();
-        evidence.read(Path::new("x"), text.as_bytes());
+        let evidence = crate::findings::tests::bundle(&[&text]).evidence;
         let scrapes = Scrapes::of(&Facts::of(&evidence, &[]), &[]);
         assert_eq!(scrapes.used.len(), 2);
         assert_eq!(scrapes.used[1].target, "instance=\"b\"");

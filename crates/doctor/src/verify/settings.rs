@@ -4,10 +4,11 @@
 use super::Check;
 use super::pool::Limit;
 use crate::evidence::excerpt;
-use crate::findings::{Facts, cached_buffer_traps, exact, text};
-use crate::format::percent;
+use crate::findings::cached_buffer_traps;
+use crate::format::{exact, percent};
 use crate::jvm_plan::{JvmInputs, KEPT_PERCENT, invalid_settings, jvm_plan};
-use crate::model::agent;
+use crate::language::text;
+use crate::model::{Facts, agent};
 
 const NAME: &str = "jdk.nio.maxCachedBufferSize";
 
@@ -85,8 +86,7 @@ pub(super) fn kept(facts: &Facts<'_>, limit: Option<&Limit>) -> Check {
     });
     let window_bytes = agent::window(facts).map(|window| window.value);
     let plan = agent::windowed(plan, window_bytes);
-    if let Some(setting) =
-        invalid_settings(&settings.value).first().filter(|_| plan.has_margin_with(window_bytes))
+    if let Some(setting) = invalid_settings(&settings.value).first().filter(|_| plan.has_margin(window_bytes))
     {
         return Check::not_judged(id, criterion, text!("cannot read {setting}", "无法读取 {setting}"));
     }
@@ -108,7 +108,7 @@ pub(super) fn kept(facts: &Facts<'_>, limit: Option<&Limit>) -> Check {
              则需要 {peak_text} 字节（{peak_share} %）"
         ),
     };
-    Check::judged(id, criterion, plan.has_margin_with(window_bytes), says)
+    Check::judged(id, criterion, plan.has_margin(window_bytes), says)
         .number("kept_bytes", kept)
         .number("peak_bytes", peak)
         .number("limit_bytes", *limit)

@@ -5,18 +5,14 @@ use std::path::Path;
 
 use super::*;
 use crate::account::Account;
-use crate::evidence::Evidence;
-use crate::findings::tests::{buffer, thread};
-use crate::findings::{Dump, Layout};
+use crate::diagnosis::verify;
+use crate::findings::tests::{buffer, bundle, thread};
 use crate::heap::{Books, Heap, Held, Pool};
-use crate::terminal::text_columns;
+use crate::model::Dump;
+use crate::terminal::{Layout, text_columns};
 
 /// Runs the verification on `texts`, each read as a separate evidence file, and on an optional heap dump.
 fn judged(texts: &[&str], heap: Option<&Heap>, options: &Options) -> Verification {
-    let mut evidence = Evidence::default();
-    for (index, text) in texts.iter().enumerate() {
-        evidence.read(Path::new(&format!("file-{index}")), text.as_bytes());
-    }
     let account = heap.map(Account::of);
     let dump = heap.zip(account.as_ref()).map(|(heap, account)| Dump {
         path: Path::new("heap.hprof"),
@@ -24,7 +20,7 @@ fn judged(texts: &[&str], heap: Option<&Heap>, options: &Options) -> Verificatio
         account,
     });
     let dumps = Vec::from_iter(dump);
-    let verification = verify(&Facts::of(&evidence, &dumps), options);
+    let verification = verify(&bundle(texts), &dumps, options);
     let ids: Vec<_> =
         verification.checks.iter().map(|check| check.id).filter(|id| *id != NO_CRITICAL_FINDING).collect();
     assert_eq!(ids, CHECKS);

@@ -4,9 +4,10 @@
 use super::Check;
 use super::pool::Limit;
 use crate::account::{Class, Holds};
-use crate::findings::{Dump, Facts, exact, text};
+use crate::format::exact;
 use crate::heap::Held;
-use crate::model::agent;
+use crate::language::text;
+use crate::model::{Dump, Facts, agent};
 
 /// The first JDK version whose temporary direct buffers are not counted in any buffer pool.
 pub(super) const UNCOUNTED_FROM_JDK: u32 = 24;

@@ -1,8 +1,9 @@
 //! Tests when the doctor recommends the agent, and what it makes of a window that is on.
 
 use weir_doctor::agent::STATUS_HEADER;
-use weir_doctor::findings::Facts;
-use weir_doctor::verify::{Options, Outcome, verify};
+use weir_doctor::diagnosis::verify;
+use weir_doctor::model::Facts;
+use weir_doctor::verify::{Options, Outcome};
 
 use super::{bundle, report};
 
@@ -90,7 +91,7 @@ fn the_window_of_fix_1_passes_the_verification() {
             "{}\n7:\n-XX:MaxDirectMemorySize=1073741824 -XX:+UseG1GC\n7:\njava.version=17.0.15\nweir.agent.window.bytes={window_bytes}\n",
             settings(threads)
         );
-        let checks = verify(&Facts::of(bundle(text.as_bytes()).evidence(), &[]), &Options::default()).checks;
+        let checks = verify(&bundle(text.as_bytes()), &[], &Options::default()).checks;
         checks.into_iter().find(|check| check.id == "kept-fits-limit").unwrap()
     };
     for (threads, option, window_bytes) in [(400, ";", 1 << 20), (1_500, " window=256KiB;", 256 << 10)] {
@@ -139,7 +140,7 @@ fn the_option_memory_follows_the_heap_so_large_fetches_are_no_warning() {
 fn windows_stay_cached_but_need_no_margin() {
     let text = "process.roles=broker\nlisteners=PLAINTEXT://:9092\nnum.network.threads=400\n\n\
                 7:\n-XX:MaxDirectMemorySize=1073741824 -XX:+UseG1GC\n7:\njava.version=17.0.15\nweir.agent.window.bytes=1048576\n";
-    let checks = verify(&Facts::of(bundle(text.as_bytes()).evidence(), &[]), &Options::default()).checks;
+    let checks = verify(&bundle(text.as_bytes()), &[], &Options::default()).checks;
     let check = checks.into_iter().find(|check| check.id == "kept-fits-limit").unwrap();
     let (_, kept_bytes) = check.numbers.iter().find(|(name, _)| *name == "kept_bytes").unwrap();
     assert!(check.outcome == Outcome::Passes && *kept_bytes >= 800 << 20, "{check:?}");

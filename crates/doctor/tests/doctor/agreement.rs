@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use weir_doctor::diagnosis::Diagnosis;
-use weir_doctor::findings::{Facts, Layout};
+use weir_doctor::diagnosis::{Diagnosis, verify};
 use weir_doctor::jvm_plan::{JvmInputs, jvm_plan, plan_text};
-use weir_doctor::verify::{Options, Outcome, Verdict, verify};
+use weir_doctor::model::Facts;
+use weir_doctor::terminal::Layout;
+use weir_doctor::verify::{Options, Outcome, Verdict};
 
 use super::bundle;
 
@@ -44,8 +45,8 @@ fn report_verification_and_plan_make_one_decision() {
             peers: 0,
             max_cached_buffer_bytes: facts.max_cached_buffer(),
         });
-        let fits = plan_text(&plan, &[], 0, true, Layout::default()).contains("It fits");
-        let verification = verify(&facts, &Options::default());
+        let fits = plan_text(&plan, None, &[], &[], 0, true, Layout::default()).contains("It fits");
+        let verification = verify(&bundle, &[], &Options::default());
         let check = verification.checks.iter().find(|check| check.id == "kept-fits-limit").unwrap();
         assert_eq!(check.outcome, if fits { Outcome::Passes } else { Outcome::Fails }, "{text}");
         let diagnosis = Diagnosis::of(&bundle, &[]);

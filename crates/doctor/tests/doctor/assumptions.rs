@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use regex::Regex;
 use weir_doctor::diagnosis::Diagnosis;
-use weir_doctor::findings::Language;
+use weir_doctor::language::Language;
 
 use super::{bundle, report};
 

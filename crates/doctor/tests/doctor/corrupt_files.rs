@@ -7,9 +7,13 @@ use std::path::Path;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use weir_doctor::evidence::{FileKind, collect};
-use weir_doctor::findings::{Finding, Language, Layout, diagnose, evidence_text};
+use weir_doctor::diagnosis::Diagnosis;
+use weir_doctor::evidence::{Bundle, FileKind};
+use weir_doctor::findings::{Finding, evidence_text};
 use weir_doctor::heap::{Heap, Options, Progress};
+use weir_doctor::hprof::Origin;
+use weir_doctor::language::Language;
+use weir_doctor::terminal::Layout;
 
 /// A test case: a valid file, a corrupt one of the same kind, the line at which the corruption is noticed (0 for the whole
 /// file), and the expected message.
@@ -146,7 +150,7 @@ const CASES: [Case; 15] = [
 ];
 
 fn findings(folder: &Path) -> Vec<Finding> {
-    diagnose(&collect(&[folder.to_path_buf()]).unwrap(), &[])
+    Diagnosis::of(&Bundle::collect(&[folder.to_path_buf()]).unwrap(), &[]).findings
 }
 
 #[test]
@@ -172,16 +176,18 @@ fn a_corrupt_file_of_each_kind_is_named_and_the_rest_is_analysed() {
         ("z-empty", &b""[..], ""),
     ] {
         fs::write(both.path().join(name), bytes).unwrap();
-        let evidence = collect(&[both.path().join(name)]).unwrap();
+        let bundle = Bundle::collect(&[both.path().join(name)]).unwrap();
+        let evidence = bundle.evidence();
         let problems = &evidence.files[0].problems;
         assert!(
             says.is_empty() || problems.iter().any(|problem| problem.text.en.contains(says)),
             "{name}: {problems:?}"
         );
     }
-    let evidence = collect(&[both.path().to_path_buf()]).unwrap();
+    let bundle = Bundle::collect(&[both.path().to_path_buf()]).unwrap();
+    let evidence = bundle.evidence();
     let layout = Layout { width: 400, colour: false, language: Language::English };
-    let text = evidence_text(&evidence, layout);
+    let text = evidence_text(evidence, layout);
     for case in &CASES {
         for (name, is_bad) in [(case.name.to_owned(), false), (format!("{}.zz", case.name), true)] {
             let file = evidence.files.iter().find(|file| file.path.ends_with(&name)).unwrap();
@@ -224,13 +230,16 @@ fn a_corrupt_heap_dump_is_named_with_its_position() {
         (b"JAVA PROFILE 1.0.3\0\0\0\0\x04\0\0\0\0\0\0\0\0", "1.0.3"),
     ] {
         fs::write(&path, bytes).unwrap();
-        let evidence = collect(&[folder.path().to_path_buf()]).unwrap();
-        assert_eq!(evidence.heap_dumps().count(), 1);
-        let error = Heap::read(&path, &Options::default(), &Progress::default()).unwrap_err().to_string();
+        let bundle = Bundle::collect(&[folder.path().to_path_buf()]).unwrap();
+        let evidence = bundle.evidence();
+        assert_eq!(evidence.files[0].kinds, [FileKind::HeapDump]);
+        let error = Heap::read(&Origin::open(&path).unwrap(), &Options::default(), &Progress::default())
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("heap.hprof") && error.contains(says), "{error}");
     }
     // This dump has a record that declares more bytes than the file has.
     fs::write(&path, b"JAVA PROFILE 1.0.2\0\0\0\0\x08\0\0\0\0\0\0\0\0\x1c\0\0\0\0\0\0\x10\0\x21").unwrap();
-    let heap = Heap::read(&path, &Options::default(), &Progress::default()).unwrap();
+    let heap = Heap::read(&Origin::open(&path).unwrap(), &Options::default(), &Progress::default()).unwrap();
     assert!(heap.condition.truncated.is_some() && !heap.condition.is_complete(), "{:?}", heap.condition);
 }

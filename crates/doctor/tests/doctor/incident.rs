@@ -1,8 +1,8 @@
 //! The steps of the reference incident that need no dump: the topics' limits, where a value is set, and the threads' load.
 
-use weir_doctor::diagnosis::Diagnosis;
-use weir_doctor::findings::Facts;
-use weir_doctor::verify::{HEALTH_CHECKS, Options, Outcome, verify_findings};
+use weir_doctor::diagnosis::{Diagnosis, verify};
+use weir_doctor::model::Facts;
+use weir_doctor::verify::{HEALTH_CHECKS, Options, Outcome};
 
 use super::{bundle, report};
 
@@ -112,8 +112,7 @@ fn a_change_that_harms_the_broker_fails_its_verification() {
         let bundle = bundle(text.as_bytes());
         let options =
             Options { required: required.iter().map(|id| (*id).to_owned()).collect(), ..Options::default() };
-        let findings = Diagnosis::of(&bundle, &[]).findings;
-        let checks = verify_findings(&Facts::of(bundle.evidence(), &[]), &bundle, &findings, &options).checks;
+        let checks = verify(&bundle, &[], &options).checks;
         HEALTH_CHECKS.map(|id| checks.iter().find(|check| check.id == id).map(|check| check.outcome))
     };
     let behind = |count: u64| format!("kafka_server_replicamanager_underreplicatedpartitions {count}\n");

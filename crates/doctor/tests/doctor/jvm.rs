@@ -10,7 +10,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use weir_doctor::evidence::{Evidence, FileKind, MemoryKind, Metric, ThreadRole, collect};
-use weir_doctor::findings::{Facts, LimitReason, diagnose};
+use weir_doctor::findings::diagnose;
+use weir_doctor::model::{Facts, LimitReason};
 
 const BUFFER_BYTES: u64 = 40 << 20;
 const LIMIT_BYTES: u64 = 64 << 20;
@@ -143,7 +144,8 @@ fn a_real_jvm_is_understood_line_by_line() {
         fs::write(dir.join("broker.log"), format!("[2026-01-01 00:00:00,000] INFO started (test)\n{log}"))
             .unwrap();
 
-        let evidence = collect(std::slice::from_ref(&dir)).unwrap();
+        let bundle = Bundle::collect(std::slice::from_ref(&dir)).unwrap();
+        let evidence = bundle.evidence();
         assert_understood(&evidence);
         assert_eq!(evidence.unknown().collect::<Vec<_>>(), Vec::<&Path>::new());
         for kind in [
@@ -200,7 +202,8 @@ fn a_real_jvm_is_understood_line_by_line() {
         assert!(other.malloc.unwrap().abs_diff(rounded.categories["Other"].malloc.unwrap()) < 256 << 10);
         let caches = evidence.class_histograms[0].value.instances("sun.nio.ch.Util$BufferCache");
         let pool = facts.pool_used.as_ref().unwrap().value;
-        let ids: Vec<_> = diagnose(&evidence, &[]).into_iter().map(|finding| finding.id).collect();
+        let ids: Vec<_> =
+            Diagnosis::of(&evidence, &[]).findings.into_iter().map(|finding| finding.id).collect();
         let has = |id: &str| ids.contains(&id);
         assert!(
             has("cached-buffer-setting-ignored") && has("oom-flags-silent") && has("limit-in-force"),
@@ -252,7 +255,8 @@ fn the_heap_of_every_collector_is_understood() {
             jvm.ask(&["VM.flags"]);
             jvm.ask(&["VM.native_memory"]);
             drop(jvm);
-            let evidence = collect(std::slice::from_ref(&dir)).unwrap();
+            let bundle = Bundle::collect(std::slice::from_ref(&dir)).unwrap();
+            let evidence = bundle.evidence();
             assert_understood(&evidence);
             let heap = &evidence.heap_infos[0].value;
             assert_eq!(heap.collector.map(|(name, _)| name), Some(name), "{}", home.display());

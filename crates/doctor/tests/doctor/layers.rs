@@ -6,13 +6,12 @@ use std::path::{Path, PathBuf};
 use regex::Regex;
 
 /// The top-level modules, highest layer first. A module may use only those after it.
-const LAYERS: [&str; 27] = [
+const LAYERS: [&str; 26] = [
     "lib",
     "fuzz",
-    "agent",
     // The report.
-    "diagnosis",
     "compare",
+    "diagnosis",
     "report",
     "alerts",
     "verify",
@@ -61,7 +60,7 @@ fn sources() -> BTreeMap<PathBuf, String> {
     files
 }
 
-/// The lines of `text` that use a higher layer. `pub use` only keeps a released path.
+/// The lines of `text` that use a higher layer.
 fn violations<'a>(file: &Path, text: &'a str) -> Vec<&'a str> {
     let own = LAYERS.iter().position(|layer| file.with_extension("").starts_with(layer));
     let own = own.unwrap_or_else(|| panic!("{file:?} is in no layer"));
@@ -70,7 +69,7 @@ fn violations<'a>(file: &Path, text: &'a str) -> Vec<&'a str> {
         LAYERS[own..].contains(&name) || (name.is_empty() && LAYERS[own] == "fuzz")
     };
     text.lines()
-        .filter(|line| !line.trim_start().starts_with("//") && !line.starts_with("pub use "))
+        .filter(|line| !line.trim_start().starts_with("//"))
         .filter(|line| !line.split("crate::").skip(1).all(is_allowed))
         .collect()
 }

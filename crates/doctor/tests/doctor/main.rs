@@ -21,11 +21,12 @@ use std::path::Path;
 
 use weir_doctor::diagnosis::Diagnosis;
 use weir_doctor::evidence::Bundle;
-use weir_doctor::findings::{Layout, evidence_text};
+use weir_doctor::findings::evidence_text;
 use weir_doctor::jvm_plan::WhatIf;
+use weir_doctor::terminal::Layout;
 
 fn bundle(bytes: &[u8]) -> Bundle {
-    Bundle::of_reader(Path::new("report"), bytes)
+    Bundle::of_readers([("report", bytes)])
 }
 
 /// Diagnoses `input` and returns the text report joined into one line. Also checks that every setting that the report

@@ -1,7 +1,8 @@
 //! The default report fits on a screen, and promises nothing that was not measured.
 
 use weir_doctor::diagnosis::Diagnosis;
-use weir_doctor::findings::{Language, Layout};
+use weir_doctor::language::Language;
+use weir_doctor::terminal::Layout;
 
 use super::{bundle, report};
 

@@ -1,9 +1,11 @@
 //! The account comes from measured use, and each fix is applied to it. `WEIR_SEED` replays a run.
 
 use serde_json::Value;
-use weir_doctor::diagnosis::Diagnosis;
-use weir_doctor::findings::{Facts, Language, Severity};
-use weir_doctor::verify::{Options, Verdict, moment_ms, verify};
+use weir_doctor::diagnosis::{Diagnosis, verify};
+use weir_doctor::findings::Severity;
+use weir_doctor::language::Language;
+use weir_doctor::model::Facts;
+use weir_doctor::verify::{Options, Verdict, moment_ms};
 
 use super::{bundle, report};
 
@@ -124,11 +126,7 @@ fn any_critical_finding_fails_a_verification_unless_it_is_past() {
         );
         let bundle = bundle(text.as_bytes());
         let verdict = |since| {
-            verify(
-                &Facts::of(bundle.evidence(), &[]),
-                &Options { since_ms: moment_ms(since), ..Options::default() },
-            )
-            .verdict()
+            verify(&bundle, &[], &Options { since_ms: moment_ms(since), ..Options::default() }).verdict()
         };
         assert_eq!(
             ["", "2026-05-01 09:00:00", "2026-05-01 11:00:00"].map(verdict),

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use weir_doctor::alerts::rules;
-use weir_doctor::findings::Facts;
+use weir_doctor::model::Facts;
 
 use super::output::Output;
 use super::read::Input;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use weir_client::ClientConfig;
-use weir_doctor::findings::{exact, human};
+use weir_doctor::format::{exact, human};
 
 use crate::capture::{Capture, DUMP, DumpEstimate, FileOutcome, Place, Target};
 use crate::commands::connection::ConnectionArgs;

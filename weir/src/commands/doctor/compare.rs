@@ -4,11 +4,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use serde_json::json;
-use weir_doctor::compare::{Growth, Side, compare, comparison_json, comparison_text};
-use weir_doctor::diagnosis::Diagnosis;
-use weir_doctor::findings::{Facts, evidence_text};
-use weir_doctor::graph::Scope;
-use weir_doctor::report::comparison_html;
+use weir_doctor::compare::{Growth, Side, compare, comparison_html, comparison_json, comparison_text};
+use weir_doctor::evidence::Scope;
+use weir_doctor::findings::evidence_text;
 
 use super::output::{Format, Output};
 use super::read::Input;
@@ -24,7 +22,8 @@ pub(super) fn run(
 ) -> Result<ExitCode, String> {
     let read = |path: &PathBuf| Input::read(std::slice::from_ref(path), &output.files(), holders);
     let (before, after) = (read(before)?, read(after)?);
-    let comparison = compare(&side(&before), &side(&after));
+    let comparison =
+        compare(&Side::of(&before.bundle, &before.dumps()), &Side::of(&after.bundle, &after.dumps()));
     let growth = Growth::of(&before.bundle, &after.bundle);
     let text = match output.format {
         Format::Json => {
@@ -55,13 +54,4 @@ pub(super) fn run(
     before.verdict()?;
     after.verdict()?;
     Ok(ExitCode::SUCCESS)
-}
-
-/// A capture with the findings of its report.
-fn side(input: &Input) -> Side<'_> {
-    let dumps = input.dumps();
-    Side {
-        facts: Facts::of(input.evidence(), &dumps),
-        findings: Diagnosis::of(&input.bundle, &dumps).findings,
-    }
 }

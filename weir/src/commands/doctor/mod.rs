@@ -14,7 +14,7 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::{ArgGroup, Args, CommandFactory, Subcommand};
-use weir_doctor::graph::Scope;
+use weir_doctor::evidence::Scope;
 
 use crate::allocator;
 pub(crate) use output::{Lang, layout};

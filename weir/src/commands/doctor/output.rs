@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use serde::Serialize;
-use weir_doctor::findings::{Language, Layout};
+use weir_doctor::language::Language;
+use weir_doctor::terminal::Layout;
 
 use crate::commands::print;
 use crate::terminal;

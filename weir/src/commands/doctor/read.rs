@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use indicatif::ProgressBar;
 use weir_doctor::account::Account;
-use weir_doctor::evidence::{Bundle, Evidence, FileKind};
-use weir_doctor::findings::{Dump, Text};
-use weir_doctor::graph::{self, Scope};
+use weir_doctor::evidence::{Bundle, Evidence, FileKind, Scope};
 use weir_doctor::heap::{Heap, Options, Progress};
+use weir_doctor::language::Text;
+use weir_doctor::model::Dump;
 
 /// The dump size from which a progress bar is shown. Smaller dumps are read before a bar would be seen.
 const BAR_FROM: u64 = 64 << 20;
@@ -93,7 +93,7 @@ fn read(bundle: &mut Bundle, index: usize, holders: Scope) -> Option<Heap> {
         if !bar.is_hidden() {
             scope.spawn(|| show(file, &bar, &progress, &done));
         }
-        let heap = graph::read_dump(bundle, index, &Options::default(), holders, &progress, &tell);
+        let heap = bundle.read_dump(index, &Options::default(), holders, &progress, &tell);
         done.store(true, Ordering::Release);
         heap
     })

@@ -6,7 +6,8 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::{Value, json};
 use weir_doctor::diagnosis::Diagnosis;
 use weir_doctor::evidence::Evidence;
-use weir_doctor::findings::{Language, Text, evidence_text};
+use weir_doctor::findings::evidence_text;
+use weir_doctor::language::{Language, Text};
 use weir_doctor::report;
 
 use super::output::{Format, Output};

@@ -6,12 +6,12 @@ use std::time::UNIX_EPOCH;
 
 use clap::Args;
 use serde_json::json;
-use weir_doctor::diagnosis::Diagnosis;
+use weir_doctor::diagnosis::verify;
 use weir_doctor::evidence::Evidence;
-use weir_doctor::findings::{Facts, evidence_text};
+use weir_doctor::findings::evidence_text;
 use weir_doctor::report::verification_html;
 use weir_doctor::verify::{
-    CHECKS, HEALTH_CHECKS, NO_CRITICAL_FINDING, Options, moment_ms, verification_text, verify_findings,
+    CHECKS, HEALTH_CHECKS, NO_CRITICAL_FINDING, Options, moment_ms, verification_text,
 };
 
 use super::output::{Format, Output};
@@ -77,9 +77,7 @@ pub(super) fn run(input: &Input, criteria: &Criteria, output: &Output) -> Result
         skipped: criteria.skip.clone(),
         file_times: file_times(input.evidence()),
     };
-    let findings = Diagnosis::of(&input.bundle, &dumps).findings;
-    let verification =
-        verify_findings(&Facts::of(input.evidence(), &dumps), &input.bundle, &findings, &options);
+    let verification = verify(&input.bundle, &dumps, &options);
     let text = match output.format {
         Format::Json => {
             let mut value = verification.to_json(output.language());

@@ -4,7 +4,6 @@
 
 mod written;
 
-use super::Parser;
 use super::broker_log::{BrokerLogParser, is_entry};
 use super::bundle::Bundle;
 use super::collect::Found;
@@ -20,7 +19,7 @@ use super::settings::{Settings, Source};
 use super::signs::Signs;
 use super::thread_print::NativeUse;
 use super::wrapping::{Unwrapped, Wrapping};
-use super::{failure, gc_log, jvm_options, normalize, pasted_metrics};
+use super::{Parser, failure, gc_log, jvm_options, normalize, pasted_metrics};
 use crate::language::text;
 use crate::pattern::{groups, pattern};
 

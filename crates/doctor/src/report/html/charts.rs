@@ -2,7 +2,7 @@
 //! text size at any page width. Every element of a chart has a title, and a table beside the chart lists its figures.
 
 use crate::account::Spread;
-use crate::format::{bytes, size};
+use crate::format::{exact, human};
 use crate::graph::{Icicle, short_step};
 use crate::language::{Text, text};
 use crate::report::model::{Bar, Chart};
@@ -82,7 +82,7 @@ fn part(
 }
 
 fn sized(label: &Text, value: u64) -> Text {
-    let (exact, readable) = (bytes(value), size(value));
+    let (exact, readable) = (exact(value), human(value));
     text!("{label}: {exact} bytes ({readable})", "{label}：{exact} 字节（{readable}）"; label)
 }
 
@@ -123,7 +123,7 @@ fn limit_chart(page: &mut Page, bars: &[Bar], limit: Option<u64>, id: &str, aske
     if let Some(limit) = limit {
         let x = percent(limit, scale);
         let anchor = if limit > scale / 2 { "end" } else { "start" };
-        let (exact, readable) = (bytes(limit), size(limit));
+        let (exact, readable) = (exact(limit), human(limit));
         let says = text!("limit {exact} ({readable})", "上限 {exact}（{readable}）");
         label(page, &x, 12, anchor, says.get(page.language));
         page.raw("<line class=\"limit\"");
@@ -140,9 +140,9 @@ fn limit_chart(page: &mut Page, bars: &[Bar], limit: Option<u64>, id: &str, aske
         page.raw("></rect></svg><span>");
         page.say(label);
         page.raw("</span><span class=\"n\">");
-        page.text(&bytes(value));
+        page.text(&exact(value));
         page.raw("</span><small>");
-        page.text(&size(value));
+        page.text(&human(value));
         if let Some(whole) = of {
             page.text(&format!(" · {:.1} %", value as f64 * 100.0 / whole as f64));
         }
@@ -174,7 +174,7 @@ fn free_chart(page: &mut Page, live_bytes: u64, free_bytes: u64, id: &str) {
         ("k k-holder", live, 0, live_bytes, "0", "start"),
         ("k k-left", free, live_bytes, free_bytes, "100%", "end"),
     ] {
-        label(page, x, 13, anchor, &format!("{} · {}", name.get(page.language), size(value)));
+        label(page, x, 13, anchor, &format!("{} · {}", name.get(page.language), human(value)));
         part(
             page,
             class,
@@ -203,7 +203,7 @@ fn icicle_chart(page: &mut Page, icicles: &[Icicle], live_bytes: u64, id: &str) 
         part(page, class, (&x, &width), (y, row), &sized(says, value), value);
         // The label loses its size and then its class until it fits. The tooltip has all of it.
         let forms =
-            [format!("{} · {name}", size(value)), name.to_owned(), crate::catalog::short(name).to_owned()];
+            [format!("{} · {name}", human(value)), name.to_owned(), crate::catalog::short(name).to_owned()];
         let columns = u128::from(value) * CHART_COLUMNS / u128::from(live_bytes.max(1));
         if let Some(form) = forms.iter().find(|form| text_columns(form) as u128 <= columns) {
             // A nested `svg` element clips the label to its box at any page width.
@@ -245,7 +245,7 @@ fn pair_chart(page: &mut Page, pairs: &[(Text, u64, u64)], id: &str) {
     page.say(&title);
     page.raw("</figcaption>");
     let pair_text = |of: &Text, before: u64, after: u64| {
-        let (before, after) = (bytes(before), bytes(after));
+        let (before, after) = (exact(before), exact(after));
         text!("{of}: {before} → {after} bytes", "{of}：{before} → {after} 字节"; of)
     };
     let parts: Vec<_> = pairs.iter().map(|(of, before, after)| pair_text(of, *before, *after)).collect();
@@ -255,7 +255,7 @@ fn pair_chart(page: &mut Page, pairs: &[(Text, u64, u64)], id: &str) {
         let y = index * row;
         let name = fit(of.get(page.language), LABEL * 2);
         label(page, "0", y + 13, "start", &name);
-        label(page, "100%", y + 13, "end", &format!("{} → {}", size(*before), size(*after)));
+        label(page, "100%", y + 13, "end", &format!("{} → {}", human(*before), human(*after)));
         for (at, class, value) in [(19, "k k-range before", *before), (30, "k k-cached sum", *after)] {
             part(page, class, ("0", &percent(value, most)), (y + at, 9), says, value);
         }
@@ -277,7 +277,7 @@ fn group_charts(page: &mut Page, groups: &[(Text, Spread)], id: &str) {
         let y = index * row;
         let says = name(page, of);
         label(page, "0", y + 13, "start", &says);
-        label(page, "100%", y + 13, "end", &size(spread.sum));
+        label(page, "100%", y + 13, "end", &human(spread.sum));
         let width = percent(spread.sum, most);
         part(page, "k k-track", ("0", "100%"), (y + 19, 9), of, most);
         part(page, "k k-cached sum", ("0", &width), (y + 19, 9), &sized(of, spread.sum), spread.sum);
@@ -288,7 +288,7 @@ fn group_charts(page: &mut Page, groups: &[(Text, Spread)], id: &str) {
     page.raw("</figcaption>");
     let spread_text = |of: &Text, spread: &Spread| {
         let Spread { min, p50, p95, max, .. } = *spread;
-        let [min, p50, p95, max] = [min, p50, p95, max].map(bytes);
+        let [min, p50, p95, max] = [min, p50, p95, max].map(exact);
         text!(
             "{of}: min {min}, P50 {p50}, P95 {p95}, max {max}",
             "{of}：最小 {min}，P50 {p50}，P95 {p95}，最大 {max}";
@@ -303,9 +303,9 @@ fn group_charts(page: &mut Page, groups: &[(Text, Spread)], id: &str) {
         let shown = name(page, of);
         label(page, "0", y + 13, "start", &shown);
         let ends = if spread.min == spread.max {
-            size(spread.max)
+            human(spread.max)
         } else {
-            format!("{} – {}", size(spread.min), size(spread.max))
+            format!("{} – {}", human(spread.min), human(spread.max))
         };
         label(page, "100%", y + 13, "end", &ends);
         part(page, "k k-track", ("0", "100%"), (y + 19, 9), of, most);

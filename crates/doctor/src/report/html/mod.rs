@@ -15,12 +15,14 @@ pub(super) mod tests;
 mod verify;
 
 use crate::evidence::{Evidence, MemoryKind};
-use crate::findings::{Dump, Facts, Finding, Headline, Remedy, Severity, no_finding};
+use crate::findings::{Finding, Headline, Severity, no_finding};
+use crate::fixes::Fix;
 use crate::language::{Language, Text, text};
+use crate::model::{Dump, Facts};
 
 use super::headline::{counts, standing};
 use super::model::{Bar, Block, Chart, Section, Sections, Segment};
-use crate::format::{bytes, size};
+use crate::format::{exact, human};
 use charts::{Asked, chart};
 use escape::Page;
 use parts::{badges, begin, blocks, end, files, main, notes, open_section, places, term};
@@ -31,26 +33,6 @@ pub use verify::verification_html;
 
 /// The maximum number of rows that the HTML report shows of a list that can be arbitrarily long.
 const ROWS: usize = 50;
-
-/// The whole report as a page of HTML.
-pub fn html(evidence: &Evidence, dumps: &[Dump<'_>], findings: &[Finding], language: Language) -> String {
-    let headline = Headline::of(findings);
-    let rows = headline.cure.iter().map(|fix| (text!("fix", "措施"), fix.action.clone())).collect();
-    html_with_summary(
-        evidence,
-        dumps,
-        findings,
-        &Summary {
-            headline: &headline,
-            rows,
-            memory: None,
-            direct: None,
-            failed_heap: None,
-            other_heaps: Vec::new(),
-        },
-        language,
-    )
-}
 
 /// The summary at the top of the HTML report.
 pub(crate) struct Summary<'a> {
@@ -65,7 +47,7 @@ pub(crate) struct Summary<'a> {
     pub(crate) other_heaps: Vec<Section>,
 }
 
-pub(crate) fn html_with_summary(
+pub(crate) fn html(
     evidence: &Evidence,
     dumps: &[Dump<'_>],
     findings: &[Finding],
@@ -200,7 +182,7 @@ fn finding(page: &mut Page, finding: &Finding) {
     page.raw("</dl></article>\n");
 }
 
-fn remedy(page: &mut Page, remedy: &Remedy) {
+fn remedy(page: &mut Page, remedy: &Fix) {
     page.raw("<li><p>");
     page.say_with_options(&remedy.action);
     page.raw("</p><p class=\"effect\">");
@@ -209,9 +191,9 @@ fn remedy(page: &mut Page, remedy: &Remedy) {
         page.raw("<b class=\"n\"");
         page.attribute("data-bytes", &frees.to_string());
         page.raw(">");
-        page.text(&bytes(frees));
+        page.text(&exact(frees));
         page.raw("</b>");
-        let readable = size(frees);
+        let readable = human(frees);
         page.say(&text!(" bytes ({readable}) · ", " 字节（{readable}） · "));
     }
     page.say(&match remedy.needs_restart {

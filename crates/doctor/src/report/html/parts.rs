@@ -1,9 +1,9 @@
 //! Writes the parts that all HTML reports share: the page's head and footer, tables, lists, and references to the evidence.
 
 use crate::evidence::{Evidence, FileKind, FileNote};
-use crate::findings::Proof;
-use crate::format::{bytes, signed, size};
+use crate::format::{exact, human, signed};
 use crate::language::{Language, Text, text};
+use crate::model::Proof;
 use crate::report::model::{Block, Cell, Chart, Judged, Kind, Note, Section, Table, Tone, Way, more};
 
 use super::charts::chart;
@@ -262,15 +262,15 @@ fn table(page: &mut Page, table: &Table, name: &str) {
                     page.say(says);
                     page.raw("</bdi>");
                 }
-                Cell::Count(count) => page.text(&bytes(*count)),
+                Cell::Count(count) => page.text(&exact(*count)),
                 Cell::Of(part, whole) => {
-                    let (part, whole) = (bytes(*part), bytes(*whole));
+                    let (part, whole) = (exact(*part), exact(*whole));
                     page.say(&text!("{part} of {whole}", "{part}/{whole}"));
                 }
                 Cell::Bytes(value) => {
-                    page.text(&bytes(*value));
+                    page.text(&exact(*value));
                     page.raw("<small>");
-                    page.text(&size(*value));
+                    page.text(&human(*value));
                     page.raw("</small>");
                 }
                 Cell::Difference(value) => page.text(&signed(*value)),
@@ -298,10 +298,10 @@ fn ways(page: &mut Page, ways: &[Way], left: u64) {
         page.raw("<li><div class=\"between\"><b><bdi>");
         page.text(&way.name);
         page.raw("</bdi></b><span class=\"n\">");
-        page.text(&bytes(way.bytes));
+        page.text(&exact(way.bytes));
         page.raw(" <small>");
-        page.text(&size(way.bytes));
-        let count = bytes(way.buffers);
+        page.text(&human(way.bytes));
+        let count = exact(way.buffers);
         let buffers = if way.buffers == 1 { "buffer" } else { "buffers" };
         page.say(&text!(" · {count} {buffers}", " · {count} 个缓冲区"));
         page.raw("</small></span></div>");
@@ -345,7 +345,7 @@ fn file(page: &mut Page, file: &FileNote) {
     page.say(&Text::join(&kinds, ", ", "、"));
     page.raw("</td><td>");
     if file.lines > 0 && !file.kinds.contains(&FileKind::HeapDump) {
-        page.text(&bytes(file.lines));
+        page.text(&exact(file.lines));
     }
     page.raw("</td><td class=\"words\">");
     if !file.problems.is_empty() {

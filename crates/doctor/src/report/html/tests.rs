@@ -5,15 +5,14 @@ use std::path::Path;
 
 use super::*;
 use crate::account::Account;
-use crate::compare::{Comparison, Side, compare};
-use crate::evidence::Evidence;
-use crate::findings::diagnose;
+use crate::compare::{Comparison, Side, compare, comparison_html};
+use crate::diagnosis::{Diagnosis, verify};
+use crate::evidence::Bundle;
 use crate::findings::tests::{buffer, thread};
 use crate::heap::{Books, Heap, Held, Holder, Pool};
 use crate::hprof::Problem;
-use crate::report::comparison_html;
-use crate::report::{Layout, text as account_text};
-use crate::verify::{Options, verify};
+use crate::terminal::Layout;
+use crate::verify::Options;
 
 const HOSTILE: &str =
     "</title><script>alert(1)</script>\"'><img src=x onerror=y>&lt;\u{202e}\u{0}\u{1b}[2J]]>--!>";
@@ -55,24 +54,26 @@ pub(in crate::report) fn heap() -> Heap {
     heap
 }
 
-pub(in crate::report) fn texts() -> Evidence {
-    let mut evidence = Evidence::default();
+pub(in crate::report) fn texts() -> Bundle {
     let log = "java.lang.OutOfMemoryError: Cannot reserve 41943040 bytes of direct buffer memory (allocated: 100022000, limit: \
                120000000)\n\tat java.base/sun.nio.ch.Util.getTemporaryDirectBuffer(Util.java:243)\n";
-    evidence.read(Path::new(HOSTILE), log.as_bytes());
-    evidence.read(Path::new("server.properties"), &b"num.network.threads=8\nnum.io.thread=<b>8\n"[..]);
-    evidence.read(Path::new("nothing"), &b"hello\n"[..]);
-    evidence
+    let settings = "num.network.threads=8\nnum.io.thread=<b>8\n";
+    let files = [(HOSTILE, log), ("server.properties", settings), ("nothing", "hello\n")];
+    Bundle::of_readers(files.map(|(name, text)| (name, text.as_bytes())))
 }
 
-fn page_of(evidence: &Evidence, heaps: &[Heap], language: Language) -> String {
+fn page_of(bundle: &Bundle, heaps: &[Heap], language: Language) -> String {
     let accounts: Vec<_> = heaps.iter().map(Account::of).collect();
     let dumps: Vec<_> = heaps
         .iter()
         .zip(&accounts)
         .map(|(heap, account)| Dump { path: &heap.condition.path, heap, account })
         .collect();
-    html(evidence, &dumps, &diagnose(evidence, &dumps), language)
+    Diagnosis::of(bundle, &dumps).html(bundle.evidence(), &dumps, language)
+}
+
+fn account_text(heap: &Heap, account: &Account, layout: Layout) -> String {
+    crate::report::dump_text(heap, account, false, layout)
 }
 
 /// The tags of a page with their attributes, and its texts. Fails where tags do not close each other.
@@ -151,7 +152,7 @@ fn compared(language: Language) -> (Comparison, String) {
     let dump = |heap, account| vec![Dump { path: Path::new("heap.hprof"), heap, account }];
     let dumps = [dump(&before, &accounts[0]), dump(&after, &accounts[1])];
     let comparison = compare(&Side::of(&evidence[0], &dumps[0]), &Side::of(&evidence[1], &dumps[1]));
-    let page = comparison_html(&comparison, &evidence[0], &evidence[1], language);
+    let page = comparison_html(&comparison, evidence[0].evidence(), evidence[1].evidence(), language);
     (comparison, page)
 }
 
@@ -177,9 +178,9 @@ fn the_page_of_a_verification_has_every_check_with_its_outcome() {
     let heap = heap();
     let (account, evidence) = (Account::of(&heap), texts());
     let dumps = [Dump { path: &heap.condition.path, heap: &heap, account: &account }];
-    let verification = verify(&Facts::of(&evidence, &dumps), &Options::default());
+    let verification = verify(&evidence, &dumps, &Options::default());
     for (language, verdict) in [(Language::English, "<h1>FAILS: "), (Language::Chinese, "<h1>未通过：")] {
-        let page = verification_html(&verification, &evidence, language);
+        let page = verification_html(&verification, evidence.evidence(), language);
         harmless(&page);
         assert!(page.contains(verdict), "{page}");
         for check in &verification.checks {
@@ -216,6 +217,7 @@ fn the_structure_is_that_of_the_account() {
         [
             &"chart",
             &"findings",
+            &"areas",
             &"dump",
             &"dump-1-memory",
             &"dump-1-threads",
@@ -247,7 +249,7 @@ fn the_structure_is_that_of_the_account() {
 
 #[test]
 fn widths_are_in_proportion_to_the_bytes() {
-    let page = page_of(&Evidence::default(), &[heap()], Language::English);
+    let page = page_of(&Bundle::default(), &[heap()], Language::English);
     let (tags, _) = parse(&page);
     let attribute = |tag: &str, name: &str| -> f64 {
         let (_, rest) = tag.split_once(&format!(" {name}=\"")).unwrap();
@@ -269,11 +271,11 @@ fn widths_are_in_proportion_to_the_bytes() {
 
 #[test]
 fn without_evidence_there_is_still_a_page() {
-    let page = page_of(&Evidence::default(), &[], Language::English);
+    let page = page_of(&Bundle::default(), &[], Language::English);
     parse(&page);
-    assert!(page.contains("<h1>Not enough evidence for a diagnosis</h1>") && !page.contains("<svg"));
+    assert!(page.contains("<h1>No usable evidence") && !page.contains("<svg"), "{page}");
     // Render the page for an empty heap dump.
-    let page = page_of(&Evidence::default(), &[Heap::default()], Language::Chinese);
+    let page = page_of(&Bundle::default(), &[Heap::default()], Language::Chinese);
     parse(&page);
     assert!(page.contains("<html lang=\"zh-CN\">") && page.contains("转储中没有记录"), "{page}");
 }
@@ -311,7 +313,7 @@ fn damage_is_said_at_the_dump() {
         ),
         (Language::Chinese, ["至少缺少 1,000 字节", "第 77 字节处：未知的子记录", "线程没有名字", ">至少<"]),
     ] {
-        let page = page_of(&Evidence::default(), std::slice::from_ref(&heap), language);
+        let page = page_of(&Bundle::default(), std::slice::from_ref(&heap), language);
         parse(&page);
         for part in parts {
             assert!(page.contains(part), "{part}");
@@ -348,7 +350,9 @@ fn no_sentence_of_the_chinese_report_is_english() {
         let account = Account::of(&heap);
         let layout = Layout { language: Language::Chinese, ..Layout::default() };
         let text = account_text(&heap, &account, layout);
-        let findings = diagnose(&evidence, &[Dump { path: Path::new("x"), heap: &heap, account: &account }]);
+        let findings =
+            Diagnosis::of(&evidence, &[Dump { path: Path::new("x"), heap: &heap, account: &account }])
+                .findings;
         assert!(findings.len() >= 5);
         let (_, mut all) = parse(&page);
         all.extend(text.lines().map(str::to_owned));
@@ -406,7 +410,7 @@ fn a_thousand_groups_are_listed_up_to_a_limit_that_is_said() {
     let text = account_text(&heap, &account, Layout::default());
     assert!(text.lines().count() < 100 && text.contains("and 960 more"), "{text}");
     assert!(text.lines().all(|row| crate::terminal::text_columns(row) <= 100) && !text.contains('\u{1b}'));
-    let page = page_of(&Evidence::default(), &[heap], Language::English);
+    let page = page_of(&Bundle::default(), &[heap], Language::English);
     parse(&page);
     assert!(page.contains("and 800 more") && page.matches("k-cached sum").count() == 40);
 }

@@ -2,8 +2,10 @@
 
 use weir_doctor::compare::Growth;
 use weir_doctor::diagnosis::Diagnosis;
-use weir_doctor::findings::{Facts, Language, Layout};
 use weir_doctor::graph::Scope;
+use weir_doctor::language::Language;
+use weir_doctor::model::Facts;
+use weir_doctor::terminal::Layout;
 
 use super::graph::{Jvm, OBJECT, VICTIM, diagnose, read, why_and_fix};
 use super::writer::{Value, gzip};

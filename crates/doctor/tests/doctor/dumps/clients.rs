@@ -1,7 +1,7 @@
 //! Tests that a fix goes where the client that holds the bytes reads it, bounds a whole pipeline, and calls a leak a leak.
 
 use serde_json::Value as Json;
-use weir_doctor::findings::Language;
+use weir_doctor::language::Language;
 
 use super::causes::{MAIN, MIB, expect};
 use super::graph::{Jvm, OBJECT, diagnose};

@@ -3,16 +3,16 @@
 use std::path::Path;
 
 use weir_doctor::account::{Account, Class, Holds};
-use weir_doctor::findings::Language;
 use weir_doctor::heap::{Books, Heap, Held, Options, Progress};
 use weir_doctor::hprof::Origin;
+use weir_doctor::language::Language;
 use weir_doctor::report;
 
 use super::writer::{Shape, Value, Writer, broker, broker_without_numbers};
 
 fn read(bytes: Vec<u8>) -> (Heap, Account) {
     let origin = Origin::of_bytes(Path::new("dump"), bytes);
-    let heap = Heap::read_origin(&origin, &Options::default(), &Progress::default()).unwrap();
+    let heap = Heap::read(&origin, &Options::default(), &Progress::default()).unwrap();
     let account = Account::of(&heap);
     (heap, account)
 }
@@ -27,7 +27,7 @@ fn a_dump_with_zeroed_numbers_reports_that_sizes_are_unknown() {
         let conclusion = account.conclusions.iter().find(|each| each.id == id).unwrap();
         assert_eq!(conclusion.holds, Holds::No, "{id}");
     }
-    let json = report::json(&heap, &account, Language::English);
+    let json = super::json(&heap, &account);
     assert_eq!(json["dump"]["numbers_redacted"], true);
     assert_eq!(json["conclusive"], false);
 }
@@ -47,7 +47,7 @@ fn nettys_own_counters_are_read_wherever_it_was_packed_into() {
     assert_eq!(heap.statics.netty.len(), 2);
     assert!(heap.statics.netty.contains(&(Some(12_345), Some(67_890))), "{:?}", heap.statics.netty);
     assert!(account.direct.is_exact());
-    let json = report::json(&heap, &account, Language::English);
+    let json = super::json(&heap, &account);
     assert_eq!(json["netty"][0], serde_json::json!({"used_bytes": 12_345, "limit_bytes": 67_890}));
 }
 

@@ -9,10 +9,10 @@ use fastrand::Rng;
 use serde_json::{Value as Json, json};
 use weir_doctor::compare::{Comparison, Growth};
 use weir_doctor::diagnosis::Diagnosis;
-use weir_doctor::evidence::{Bundle, FileKind};
-use weir_doctor::findings::{Language, Layout};
-use weir_doctor::graph::{Scope, read_dump};
+use weir_doctor::evidence::{Bundle, FileKind, Scope};
 use weir_doctor::heap::{Options, Progress};
+use weir_doctor::language::Language;
+use weir_doctor::terminal::Layout;
 
 use super::writer::{Shape, Value, Writer, broker, gzip};
 
@@ -135,10 +135,11 @@ pub(super) fn read(dump: &[u8], log: &str, scope: Scope) -> (Bundle, Vec<String>
     let mut bundle = Bundle::collect(&[directory.path().to_path_buf()]).unwrap();
     let file = bundle.evidence().files.iter().position(|file| file.kinds == [FileKind::HeapDump]).unwrap();
     let told = RefCell::new(Vec::new());
-    read_dump(&mut bundle, file, &Options::default(), scope, &Progress::default(), &|text| {
-        told.borrow_mut().push(text.en.clone())
-    })
-    .unwrap();
+    bundle
+        .read_dump(file, &Options::default(), scope, &Progress::default(), &|text| {
+            told.borrow_mut().push(text.en.clone())
+        })
+        .unwrap();
     (bundle, told.into_inner())
 }
 
@@ -464,7 +465,7 @@ fn a_comparison_names_the_holder_that_grew() {
     );
     assert_eq!(holders[1]["reached_bytes"]["change"], 0);
     assert!(growth.text(&Comparison::default(), Layout::default()).contains("Sessions.ALL grew most"));
-    assert!(Growth::of(&before, &Bundle::of_reader(Path::new("log"), &b"-Xmx1g"[..])).is_none());
+    assert!(Growth::of(&before, &Bundle::of_readers([("log", &b"-Xmx1g"[..])])).is_none());
 }
 
 #[test]

@@ -4,9 +4,9 @@
 use std::path::Path;
 
 use weir_doctor::account::{Account, Class, Holds};
-use weir_doctor::findings::Language;
 use weir_doctor::heap::{Heap, Held, Options, Progress};
 use weir_doctor::hprof::Origin;
+use weir_doctor::language::Language;
 use weir_doctor::report;
 
 use super::writer::{Broker, IN_FLIGHT, Shape, Value, Writer, broker};
@@ -15,7 +15,7 @@ const BUFFER: &str = "java/nio/DirectByteBuffer";
 
 fn read(w: &Writer) -> (Heap, Account) {
     let origin = Origin::of_bytes(Path::new("dump"), w.finish(Shape::JDK_17));
-    let heap = Heap::read_origin(&origin, &Options::default(), &Progress::default()).unwrap();
+    let heap = Heap::read(&origin, &Options::default(), &Progress::default()).unwrap();
     let account = Account::of(&heap);
     (heap, account)
 }
@@ -133,18 +133,15 @@ fn buffers_that_were_given_back_are_no_memory() {
     assert_eq!((heap.unheld.count, heap.unheld.bytes), (1, 8_001));
     assert_eq!((account.sum(Class::Foreign).count, account.sum(Class::Foreign).bytes), (1, 8_002));
     assert_eq!(owner(&heap, 8_002), "app.Native.HELD");
-    let json = report::json(&heap, &account, Language::English);
+    let json = super::json(&heap, &account);
     assert_eq!(json["unheld"], serde_json::json!({"bytes": 8_001, "buffers": 1}));
-    let text = report::text(&heap, &account, report::Layout::default());
+    let text = super::text(&heap, &account);
     assert!(text.contains("not counted: 1 buffer of 8,001"), "{text}");
     // A truncated dump does not prove that nothing holds a buffer.
     let mut cut = w.finish(Shape::JDK_17);
     cut.truncate(cut.len() - 5);
-    let heap = Heap::read_origin(
-        &Origin::of_bytes(Path::new("cut"), cut),
-        &Options::default(),
-        &Progress::default(),
-    );
+    let heap =
+        Heap::read(&Origin::of_bytes(Path::new("cut"), cut), &Options::default(), &Progress::default());
     let heap = heap.unwrap();
     assert_eq!((heap.unheld.count, held(&heap, 8_001)), (0, &Held::Unknown));
     assert_eq!(Account::of(&heap).sum(Class::Unknown).bytes, 8_001);

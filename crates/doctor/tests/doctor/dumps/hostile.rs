@@ -4,17 +4,18 @@
 use std::path::Path;
 
 use weir_doctor::account::Account;
-use weir_doctor::evidence::Evidence;
-use weir_doctor::findings::{Dump, diagnose};
+use weir_doctor::diagnosis::Diagnosis;
+use weir_doctor::evidence::Bundle;
 use weir_doctor::fuzz::fuzz_heap_dump;
 use weir_doctor::heap::{Heap, Options, Progress};
 use weir_doctor::hprof::Origin;
+use weir_doctor::model::Dump;
 
 use super::writer::{Broker, Shape, Value, Writer, broker};
 
 fn read(bytes: Vec<u8>) -> (Heap, Account) {
     let origin = Origin::of_bytes(Path::new("dump"), bytes);
-    let heap = Heap::read_origin(&origin, &Options::default(), &Progress::default()).unwrap();
+    let heap = Heap::read(&origin, &Options::default(), &Progress::default()).unwrap();
     let account = Account::of(&heap);
     (heap, account)
 }
@@ -47,7 +48,7 @@ fn numbers_that_no_sum_holds_break_no_report() {
     assert_eq!(heap.statics.mapped.unwrap().used_bytes, u64::MAX);
     assert!(heap.statics.netty.iter().all(|(_, limit)| limit.is_none()), "a limit below 0 is none");
     let dump = Dump { path: Path::new("dump"), heap: &heap, account: &account };
-    assert!(!diagnose(&Evidence::default(), &[dump]).is_empty());
+    assert!(!Diagnosis::of(&Bundle::default(), &[dump]).findings.is_empty());
     fuzz_heap_dump(&bytes);
 }
 

@@ -7,11 +7,15 @@
 use std::path::Path;
 
 use weir_doctor::account::{Account, Class};
-use weir_doctor::evidence::Evidence;
-use weir_doctor::findings::{Dump, Finding, Language, Severity, diagnose, human};
+use weir_doctor::diagnosis::Diagnosis;
+use weir_doctor::evidence::Bundle;
+use weir_doctor::findings::{Finding, Severity};
+use weir_doctor::format::human;
 use weir_doctor::heap::{Heap, Options, Progress};
 use weir_doctor::hprof::Origin;
 use weir_doctor::jvm_plan::{JvmInputs, jvm_plan};
+use weir_doctor::language::Language;
+use weir_doctor::model::Dump;
 use weir_doctor::report;
 
 use super::writer::{Bits, Broker, Shape, Value};
@@ -107,7 +111,7 @@ fn dump(readers: &[u64]) -> Vec<u8> {
 
 fn read(bytes: Vec<u8>) -> (Heap, Account) {
     let origin = Origin::of_bytes(Path::new("heap.hprof"), bytes);
-    let heap = Heap::read_origin(&origin, &Options::default(), &Progress::default()).unwrap();
+    let heap = Heap::read(&origin, &Options::default(), &Progress::default()).unwrap();
     let account = Account::of(&heap);
     (heap, account)
 }
@@ -154,7 +158,7 @@ fn the_account_names_the_threads_and_the_bytes_of_the_incident() {
     // The direct pool's metrics were read at a different moment than the dump was taken, so the report must show the
     // difference.
     assert!(!account.direct.is_exact());
-    let json = report::json(&heap, &account, Language::English);
+    let json = super::json(&heap, &account);
     assert_eq!(json["direct"]["difference"]["bytes"], -2_818_732);
     assert_eq!(json["direct"]["difference"]["buffers"], 3);
     let groups: Vec<_> = account
@@ -175,7 +179,7 @@ fn the_account_names_the_threads_and_the_bytes_of_the_incident() {
     let readers = &account.groups[0].spread;
     assert_eq!((readers.min, readers.max), (57_669_856, 57_671_068));
     assert_eq!(human(account.groups[1].spread.max), "168.70 MiB");
-    let text = report::text(&heap, &account, report::Layout::default());
+    let text = super::text(&heap, &account);
     for part in
         ["11,534,092,301", "10.74 GiB", "3,274,912,563", "3.05 GiB", "-2,818,732 bytes", "free 44,944,734"]
     {
@@ -186,24 +190,24 @@ fn the_account_names_the_threads_and_the_bytes_of_the_incident() {
 #[test]
 fn the_report_comes_to_the_conclusions_of_the_incident() {
     let (heap, account) = read(dump(&readers()));
-    let mut evidence = Evidence::default();
-    for (name, text) in [
+    let files = [
         ("server.log", LOG),
         ("command_line", COMMAND_LINE),
         ("version", VERSION),
         ("metrics", METRICS),
         ("histogram", HISTOGRAM),
         ("server.properties", PROPERTIES),
-    ] {
-        evidence.read(Path::new(name), text.as_bytes());
-    }
+    ];
+    let bundle = Bundle::of_readers(files.map(|(name, text)| (name, text.as_bytes())));
+    let evidence = bundle.evidence();
     assert!(
         evidence.files.iter().all(|file| !file.kinds.is_empty() && file.problems.is_empty()),
         "{:?}",
         evidence.files
     );
     let findings =
-        diagnose(&evidence, &[Dump { path: Path::new("heap.hprof"), heap: &heap, account: &account }]);
+        Diagnosis::of(&bundle, &[Dump { path: Path::new("heap.hprof"), heap: &heap, account: &account }])
+            .findings;
     let exhausted = find(&findings, "direct-memory-exhausted");
     assert_eq!(
         exhausted.title.en,
@@ -280,10 +284,10 @@ fn the_re_check_is_5_767_168_000_bytes_which_are_5_37_gib() {
         (readers.name().as_str(), readers.threads, readers.spread.sum),
         ("remote-log readers", 100, 5_767_168_000)
     );
-    let text = report::text(&heap, &account, report::Layout::default());
+    let text = super::text(&heap, &account);
     assert!(text.contains("5,767,168,000    5.37 GiB") && !text.contains("5.77 GiB"), "{text}");
     let dump = Dump { path: Path::new("heap.hprof"), heap: &heap, account: &account };
-    let findings = diagnose(&Evidence::default(), &[dump]);
+    let findings = Diagnosis::of(&Bundle::default(), &[dump]).findings;
     let says = &find(&findings, "thread-buffers").evidence[0].says.en;
     assert_eq!(
         says,

@@ -12,9 +12,9 @@ use serde_json::Value;
 use weir_doctor::account::{Account, Class};
 use weir_doctor::diagnosis::Diagnosis;
 use weir_doctor::evidence::Bundle;
-use weir_doctor::findings::Dump;
 use weir_doctor::heap::{Books, Heap, Held, Options, Progress};
 use weir_doctor::language::Language;
+use weir_doctor::model::Dump;
 use weir_doctor::report;
 
 /// The homes of the JDKs at hand, by major version: `JAVA_HOME`, the path's, those that lie where systems put them, and
@@ -125,7 +125,8 @@ impl Jvm {
         let path = self.dir.path().join(name);
         let pid = self.running.0.id().to_string();
         done(Command::new(self.home.join("bin/jcmd")).arg(pid).arg("GC.heap_dump").args(options).arg(&path));
-        let heap = Heap::read(&path, &Options::default(), &Progress::default()).unwrap();
+        let heap =
+            Heap::read(&Origin::open(&path).unwrap(), &Options::default(), &Progress::default()).unwrap();
         assert!(heap.condition.is_complete(), "{:?}", heap.condition);
         let account = Account::of(&heap);
         (heap, account)
@@ -233,7 +234,7 @@ fn check(jvm: &Jvm, heap: &Heap, account: &Account, page_aligned: bool) -> u64 {
         assert_eq!(Some(account.direct.found.capacity_bytes), truth["direct"]["capacity_bytes"].as_u64());
     }
     assert_eq!(Some(account.mapped.found.bytes), truth["mapped"]["bytes"].as_u64());
-    for conclusion in report::json(heap, account, Language::English)["conclusions"].as_array().unwrap() {
+    for conclusion in super::json(heap, account)["conclusions"].as_array().unwrap() {
         assert_eq!(conclusion["holds"], "yes", "{conclusion}");
     }
     garbage.len() as u64
@@ -241,7 +242,7 @@ fn check(jvm: &Jvm, heap: &Heap, account: &Account, page_aligned: bool) -> u64 {
 
 /// Extracts the parts of a report that must be equal for two heap dumps of an idle program.
 fn essence(heap: &Heap, account: &Account) -> Value {
-    let json = report::json(heap, account, Language::English);
+    let json = super::json(heap, account);
     serde_json::json!({"threads": json["thread_buffers"], "groups": json["groups"], "owners": json["owners"]})
 }
 
@@ -357,15 +358,23 @@ fn a_jdk_8_dump_is_exact_and_its_holder_is_the_cause() {
     );
     // Read the dump as a stream, as if it came from an archive or a pipe.
     let path = dir.path().join("heap.hprof");
-    let mut bundle = Bundle::of_reader(Path::new("-"), std::fs::File::open(&path).unwrap());
-    let heap = bundle.read_dump(0, &Options::default(), &Progress::default()).unwrap();
+    let mut bundle = Bundle::of_readers([("-", std::fs::File::open(&path).unwrap())]);
+    let heap = bundle
+        .read_dump(
+            0,
+            &Options::default(),
+            weir_doctor::evidence::Scope::Failures,
+            &Progress::default(),
+            &|_| (),
+        )
+        .unwrap();
     let account = Account::of(&heap);
     assert!(heap.condition.is_complete() && account.direct.is_exact(), "{:?}", account.direct);
     assert_eq!(
         (account.sum(Class::Held).bytes, account.sum(Class::Cached).bytes, account.limit_bytes),
         (28 << 20, 3 << 20, Some(32 << 20))
     );
-    assert_eq!(report::json(&heap, &account, Language::English)["thread_buffers"][0]["name"], "main");
+    assert_eq!(super::json(&heap, &account)["thread_buffers"][0]["name"], "main");
     let diagnosis = Diagnosis::of(&bundle, &[Dump { path: &path, heap: &heap, account: &account }]);
     assert!(diagnosis.headline.why.unwrap().en.starts_with("PagePool.PAGES holds 28.00 MiB"));
     assert!(diagnosis.fixes.iter().all(|fix| !fix.action.en.contains("heap dump")));

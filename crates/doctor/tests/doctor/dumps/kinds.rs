@@ -92,7 +92,7 @@ fn everything(id_bytes: usize) -> Vec<u8> {
 fn read(bytes: &[u8]) -> Heap {
     let origin = Origin::of_bytes(Path::new("dump"), bytes.to_vec());
     let options = Options { threads: 1, ..Options::default() };
-    Heap::read_origin(&origin, &options, &Progress::default()).unwrap()
+    Heap::read(&origin, &options, &Progress::default()).unwrap()
 }
 
 #[test]

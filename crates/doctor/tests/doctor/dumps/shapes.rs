@@ -5,12 +5,11 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use serde_json::{Value, json};
-use weir_doctor::DoctorError;
 use weir_doctor::account::{Account, Class, Holds};
 use weir_doctor::heap::{Heap, Held, Options, Progress};
 use weir_doctor::hprof::Origin;
 use weir_doctor::language::Language;
-use weir_doctor::report;
+use weir_doctor::{DoctorError, report};
 
 use super::writer::{
     CACHED, FILE, GARBAGE, IN_FLIGHT, LEAKED, MAPPED, Shape, Value as V, Writer, broker, gzip,
@@ -18,19 +17,19 @@ use super::writer::{
 
 fn read(bytes: Vec<u8>) -> (Heap, Account) {
     let origin = Origin::of_bytes(Path::new("dump"), bytes);
-    let heap = Heap::read_origin(&origin, &Options::default(), &Progress::default()).unwrap();
+    let heap = Heap::read(&origin, &Options::default(), &Progress::default()).unwrap();
     let account = Account::of(&heap);
     (heap, account)
 }
 
 fn refused(bytes: &[u8]) -> DoctorError {
     let origin = Origin::of_bytes(Path::new("dump"), bytes.to_vec());
-    Heap::read_origin(&origin, &Options::default(), &Progress::default()).unwrap_err()
+    Heap::read(&origin, &Options::default(), &Progress::default()).unwrap_err()
 }
 
 /// Extracts the parts of a heap dump's JSON report that do not depend on the order of the records in the dump.
 fn essence(heap: &Heap, account: &Account) -> Value {
-    let json = report::json(heap, account, Language::English);
+    let json = super::json(heap, account);
     let mut allocations: Vec<Value> = json["allocations"].as_array().unwrap().clone();
     allocations.sort_by_key(|each| each["object"].as_str().unwrap().to_string());
     json!({
@@ -83,7 +82,7 @@ fn a_known_broker_is_accounted_for_to_the_byte() {
     let map = heap.allocations.iter().find(|each| each.bytes == MAPPED).unwrap();
     assert_eq!(map.file.as_deref(), Some(FILE));
     assert!(account.conclusions.iter().all(|conclusion| conclusion.holds == Holds::Yes));
-    let text = report::text(&heap, &account, report::Layout::default());
+    let text = super::text(&heap, &account);
     let text = text.replace("\n  ", " ");
     for part in ["79,159,409", "75.49 MiB", "network PLAINTEXT", FILE, "matches the buffers found"] {
         assert!(text.contains(part), "{part} in {text}");
@@ -146,7 +145,7 @@ fn a_truncated_dump_is_read_to_its_end_and_reported() {
     assert_eq!(conclusion("in_flight").holds, Holds::No);
     assert_eq!(conclusion("pool").holds, Holds::Yes);
     assert_eq!(conclusion("sum").holds, Holds::Yes, "the pool agrees to the byte: nothing is missing of it");
-    let text = report::text(&heap, &account, report::Layout::default());
+    let text = super::text(&heap, &account);
     assert!(text.contains("the dump is truncated") && text.contains("What this dump proves"), "{text}");
 }
 
@@ -181,7 +180,7 @@ fn lengths_that_were_cut_to_32_bits_or_never_written_are_seen_through() {
     }
     file.write_all_at(&objects, at).unwrap();
     let progress = Progress::default();
-    let heap = Heap::read(&path, &Options::default(), &progress).unwrap();
+    let heap = Heap::read(&Origin::open(&path).unwrap(), &Options::default(), &progress).unwrap();
     assert_eq!(essence(&heap, &Account::of(&heap)), expected, "{:?}", heap.condition);
     assert!(heap.condition.is_complete());
 
@@ -332,7 +331,11 @@ fn other_formats_are_refused_with_their_name() {
     odd[22] = 5;
     assert!(refused(&odd).to_string().contains("the identifier size is 5 bytes"));
     assert!(!refused(&odd).is_retriable());
-    let missing = Heap::read(Path::new("/no/such/file"), &Options::default(), &Progress::default());
+    let missing = Heap::read(
+        &Origin::open(Path::new("/no/such/file")).unwrap(),
+        &Options::default(),
+        &Progress::default(),
+    );
     assert!(missing.unwrap_err().to_string().contains("cannot read /no/such/file"));
 }
 
