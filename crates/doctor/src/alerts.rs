@@ -235,10 +235,7 @@ fn rule(out: &mut String, language: Language, rule: &Rule<'_>) {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use super::*;
-    use crate::evidence::Evidence;
 
     fn of(texts: &[&str], limit: Option<u64>) -> String {
         let evidence = crate::findings::tests::bundle(texts).evidence;

@@ -1,14 +1,20 @@
 //! Lays out report text for a terminal: character widths, line wrapping and tables. Invariant: text from evidence cannot
 //! inject control sequences, see [`plain`].
 
+use std::borrow::Cow;
 use std::fmt::Write as _;
 
+use comfy_table::{CellAlignment, Table, presets};
+use textwrap::core::Word;
+use textwrap::{Options, WordSeparator, WordSplitter};
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 use crate::language::{Language, Text};
 
 /// Width of the column with labels.
 pub(crate) const LABEL: usize = 12;
+/// A table becomes a list if its first column would have to be cut to fewer columns than this.
+const MIN_FIRST_COLUMN: usize = 24;
 
 /// The options for terminal output: width, colour and language.
 #[derive(Debug, Clone, Copy)]
@@ -103,50 +109,24 @@ fn opens(c: char) -> bool {
     "（【《「『“‘([{".contains(c)
 }
 
-/// Splits `text` into the pieces between which a line may wrap: words, blanks, and Chinese characters with their
-/// punctuation.
-fn pieces(text: &str) -> Vec<String> {
-    let mut pieces: Vec<String> = Vec::new();
-    // Whether the last piece of text is complete, so that the next character starts a new one.
-    let mut ended = true;
-    for c in text.chars() {
-        let wide = columns(c) == 2;
-        let last = pieces.last_mut().filter(|last| *last != " " && c != ' ');
-        match last {
-            Some(last) if !ended && !wide || closes(c) || last.ends_with(opens) => last.push(c),
-            _ => pieces.push(c.to_string()),
-        }
-        ended = c == ' ' || wide && !opens(c);
-    }
-    pieces
+/// Splits a line after blanks and between Chinese characters. Unicode's rules would also split options and paths.
+fn words(line: &str) -> Box<dyn Iterator<Item = Word<'_>> + '_> {
+    let splits = |last: char, next: char| {
+        let is_wide = || columns(last) == 2 || columns(next) == 2;
+        next != ' ' && (last == ' ' || is_wide() && !closes(next) && !opens(last))
+    };
+    let pairs = line.chars().zip(line.char_indices().skip(1));
+    let ends = pairs.filter(move |(last, (_, next))| splits(*last, *next)).map(|(_, (end, _))| end);
+    Box::new(
+        ends.chain([line.len()])
+            .scan(0, |start, end| Some(Word::from(&line[std::mem::replace(start, end)..end]))),
+    )
 }
 
-/// Wraps `text` into rows of at most `width` columns, breaking at spaces and between Chinese characters. A word that is
-/// longer than a row is broken anywhere.
-pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
-    let pieces = pieces(text);
-    let mut rows: Vec<String> = Vec::new();
-    let mut row = String::new();
-    let mut used = 0;
-    for piece in pieces {
-        if used + text_columns(&piece) > width && used > 0 {
-            rows.push(std::mem::take(&mut row).trim_end().to_owned());
-            used = 0;
-        }
-        if used == 0 && piece == " " {
-            continue;
-        }
-        for c in piece.chars() {
-            if used + columns(c) > width {
-                rows.push(std::mem::take(&mut row));
-                used = 0;
-            }
-            row.push(c);
-            used += columns(c);
-        }
-    }
-    rows.push(row.trim_end().to_owned());
-    rows
+/// Wraps `text` into rows of at most `width` columns.
+pub(crate) fn wrap(text: &str, width: usize) -> Vec<Cow<'_, str>> {
+    let options = Options::new(width).word_separator(WordSeparator::Custom(words));
+    textwrap::wrap(text.trim_start(), options.word_splitter(WordSplitter::NoHyphenation))
 }
 
 /// Appends `text` to `out` as a bold title, wrapped to the terminal's width.
@@ -157,47 +137,41 @@ pub(crate) fn title(out: &mut String, layout: Layout, text: &str) {
     }
 }
 
-/// Renders rows under headers: the first column to the left, the others to the right. Where the terminal is too narrow for
-/// the first column, it has a line of its own; where it is too narrow for the others, each figure has its header beside
-/// it.
+/// Renders rows under headers: the first column to the left, the others to the right. The first column is shortened to fit.
 pub(crate) fn table(layout: Layout, heads: &[String], rows: &[Vec<String>]) -> String {
-    let longest = |column: usize| {
-        let cells = rows.iter().filter_map(|row| row.get(column)).map(|cell| text_columns(cell));
-        cells.chain([heads.get(column).map_or(0, |head| text_columns(head))]).max().unwrap_or(0)
+    let has_heads = heads.iter().any(|head| !head.is_empty());
+    let render = |first_width: usize| {
+        let mut table = Table::new();
+        table.load_style(presets::NOTHING);
+        for row in [heads].into_iter().filter(|_| has_heads).chain(rows.iter().map(Vec::as_slice)) {
+            table.add_row(
+                (0..)
+                    .zip(row)
+                    .map(|(column, cell)| fit(cell, if column == 0 { first_width } else { usize::MAX })),
+            );
+        }
+        for column in table.column_iter_mut() {
+            column.set_padding((2, 0));
+            column.set_cell_alignment(if column.index == 0 {
+                CellAlignment::Left
+            } else {
+                CellAlignment::Right
+            });
+        }
+        table
     };
-    let mut widths: Vec<usize> = (0..heads.len()).map(longest).collect();
-    let others: usize = widths.iter().skip(1).map(|width| width + 2).sum();
-    if others + 2 > layout.width {
+    let widths = render(usize::MAX).column_max_content_widths();
+    let others: usize = widths.iter().skip(1).map(|width| usize::from(*width) + 2).sum();
+    let first_width = layout.width.saturating_sub(others + 2);
+    if first_width < widths.first().map_or(0, |width| usize::from(*width)).min(MIN_FIRST_COLUMN) {
         return list(layout, heads, rows);
     }
-    let room = layout.width.saturating_sub(others + 2);
-    let apart = widths.first().is_some_and(|first| *first > room) && room < 24;
-    if let Some(first) = widths.first_mut() {
-        *first = if apart { 0 } else { (*first).min(room) };
-    }
     let mut text = String::new();
-    let mut line = |cells: &[String], painted: bool| {
-        let mut out = String::from("  ");
-        for (column, width) in widths.iter().enumerate() {
-            let cell = cells.get(column).map_or("", String::as_str);
-            if apart && column == 0 && !cell.is_empty() {
-                text.push_str(&format!("  {}\n", fit(cell, layout.width.saturating_sub(2).max(20))));
-            }
-            let cell = if column == 0 { fit(cell, *width) } else { cell.to_string() };
-            let space = " ".repeat(width.saturating_sub(text_columns(&cell)));
-            match column {
-                0 => out.extend([cell, space]),
-                _ => out.extend(["  ".into(), space, cell]),
-            }
-        }
-        let out = out.trim_end();
-        text.push_str(&if painted { layout.title(out) } else { out.to_string() });
-        text.push('\n');
-    };
-    if heads.iter().any(|head| !head.is_empty()) {
-        line(heads, true);
+    for (index, line) in render(first_width).lines().enumerate() {
+        let line = line.trim_end();
+        let _ =
+            writeln!(text, "{}", if index == 0 && has_heads { layout.title(line) } else { line.to_owned() });
     }
-    rows.iter().for_each(|row| line(row, false));
     text
 }
 
@@ -306,7 +280,8 @@ mod tests {
                 );
             }
         }
-        assert_eq!(pieces("水位 x（a b）。y"), ["水", "位", " ", "x", "（a", " ", "b）。", "y"]);
+        let words: Vec<_> = words("水位 x（a b）。y -Xmx/a-b").map(|word| word.word).collect();
+        assert_eq!(words, ["水", "位", "x", "（a", "b）。", "y", "-Xmx/a-b"]);
         assert_eq!(wrap("a b", 1), ["a", "b"]);
     }
 

@@ -14,6 +14,7 @@ use weir_doctor::account::{Account, Class};
 use weir_doctor::diagnosis::Diagnosis;
 use weir_doctor::evidence::{Bundle, Scope};
 use weir_doctor::heap::{Heap, Options, Progress};
+use weir_doctor::hprof::Origin;
 use weir_testkit::WithoutHarness;
 use writer::{CACHED, GARBAGE, IN_FLIGHT, LEAKED, Shape, Value, Writer, broker};
 

@@ -1,11 +1,10 @@
-//! Text evidence line by line in bounded memory: plain or gzip, UTF-8 or UTF-16, any bytes, every line with its number.
+//! Text evidence line by line in bounded memory: plain or gzip, UTF-8 or UTF-16 with a byte order mark, any bytes, every line with its number.
 //!
 //! Invariant: a line that is handed out is at most [`MAX_LINE_BYTES`] long and contains no terminal control sequences.
 
 use std::fmt::Write as _;
 use std::io::{self, BufRead, BufReader, Read};
 
-use encoding_rs::{Encoding, GB18030, UTF_16BE, UTF_16LE, WINDOWS_1252};
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use flate2::bufread::MultiGzDecoder;
 
@@ -101,15 +100,6 @@ pub(super) fn peek<R: Read>(mut input: R, bytes: u64) -> (Vec<u8>, impl Read) {
     (head.clone(), io::Cursor::new(head).chain(Deferred(error)).chain(input))
 }
 
-/// Detects UTF-16 by its byte order mark, or by the zero bytes that ASCII text has in it.
-fn utf16(start: &[u8]) -> Option<&'static Encoding> {
-    match start {
-        [0xff, 0xfe, ..] | [9..=126, 0, 9..=126, 0, 9..=126, 0, ..] => Some(UTF_16LE),
-        [0xfe, 0xff, ..] | [0, 9..=126, 0, 9..=126, 0, 9..=126, ..] => Some(UTF_16BE),
-        _ => None,
-    }
-}
-
 impl<'a> Lines<'a> {
     /// Reads from `input`, through gzip (also of several members) if it begins like that.
     ///
@@ -118,19 +108,11 @@ impl<'a> Lines<'a> {
     pub fn new(input: impl Read + 'a) -> io::Result<Self> {
         let mut input = BufReader::with_capacity(64 << 10, input);
         let compressed = input.fill_buf()?.starts_with(&GZIP_MAGIC);
-        let mut input: Box<dyn BufRead + 'a> = if compressed {
-            Box::new(BufReader::with_capacity(64 << 10, MultiGzDecoder::new(input)))
-        } else {
-            Box::new(input)
-        };
-        // A corrupt gzip header is encountered again, and reported, when the first line is read.
-        let start = input.fill_buf().unwrap_or_default();
-        if start.starts_with(b"\xef\xbb\xbf") {
-            input.consume(3);
-        } else if let Some(encoding) = utf16(start) {
-            let decoder = DecodeReaderBytesBuilder::new().encoding(Some(encoding)).build(input);
-            input = Box::new(BufReader::with_capacity(64 << 10, decoder));
-        }
+        let input: Box<dyn Read + 'a> =
+            if compressed { Box::new(MultiGzDecoder::new(input)) } else { Box::new(input) };
+        let decoder = DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(input);
+        // The first read of a decoder is short, but a file is recognized by its first buffer.
+        let mut input = Box::new(BufReader::with_capacity(64 << 10, peek(decoder, 64 << 10).1));
         // Skip leading zero bytes: log rotation with `copytruncate` leaves a hole of zeros as long as the old log.
         while let zeros @ 1.. =
             input.fill_buf().unwrap_or_default().iter().take_while(|byte| **byte == 0).count()
@@ -232,29 +214,21 @@ impl<'a> Lines<'a> {
 }
 
 /// Copies `raw` into `text`, safe for a terminal: colour codes are removed, and other control characters become `�`.
-/// Unusual spaces and full-width punctuation become ASCII. A line that is not UTF-8 is read as GB18030 or Windows-1252.
+/// Unusual spaces and full-width punctuation become ASCII.
 pub(super) fn clean(raw: &[u8], text: &mut String) {
     text.clear();
-    let lossy = match std::str::from_utf8(raw) {
-        Ok(text) => text.into(),
-        Err(error) if error.error_len().is_none() || raw.contains(&0xff) => String::from_utf8_lossy(raw),
-        Err(_) => {
-            let is_chinese = raw.windows(4).any(|bytes| bytes.iter().all(|byte| *byte > 0xa0));
-            if is_chinese { GB18030 } else { WINDOWS_1252 }.decode_without_bom_handling(raw).0
-        }
-    };
+    let lossy = String::from_utf8_lossy(raw);
     let harmless = |byte: &u8| (*byte >= 0x20 && *byte < 0x7f) || *byte == b'\t';
     if raw.iter().all(harmless) {
         text.push_str(&lossy);
         return;
     }
-    let mut characters = lossy.chars().peekable();
-    while let Some(c) = characters.next() {
-        if c == '\u{1b}' && characters.peek() == Some(&'[') {
-            characters.next();
-            while characters.next_if(|c| matches!(c, '0'..='9' | ';' | '?')).is_some() {}
-            characters.next_if(char::is_ascii_alphabetic);
-        } else if c.is_control() && c != '\t' {
+    // The library also drops tabs, which separate columns.
+    let strip = |piece: &str| {
+        if piece.contains('\u{1b}') { strip_ansi_escapes::strip_str(piece) } else { piece.to_owned() }
+    };
+    for c in lossy.split('\t').map(strip).collect::<Vec<_>>().join("\t").chars() {
+        if c.is_control() && c != '\t' {
             text.push(char::REPLACEMENT_CHARACTER);
         } else {
             match c {

@@ -1,6 +1,9 @@
 //! Java's `.properties` syntax, line by line: comments, continued lines, escapes. A malformed line does not affect
 //! other lines.
 
+use encoding_rs::UTF_8;
+use java_properties::{LineContent, PropertiesIter};
+
 use super::lines::{Line, Problems};
 use crate::language::text;
 
@@ -99,72 +102,26 @@ impl PropertiesText {
         }
         let line = std::mem::take(&mut self.pending_line);
         let text = std::mem::take(&mut self.pending);
-        let (name, value) = split(&text);
-        match (unescape(name), unescape(value)) {
-            (Ok(name), Ok(value)) => Some(Entry { name, value, line }),
-            (Err(escape), _) | (_, Err(escape)) => {
+        // Values are printed, so control characters are replaced even if they were written as escapes.
+        let printable =
+            |text: String| text.replace(|c: char| c.is_control() && c != '\n' && c != '\t', "\u{fffd}");
+        match PropertiesIter::new_with_encoding(text.as_bytes(), UTF_8)
+            .next()?
+            .map(|entry| entry.consume_content())
+        {
+            Ok(LineContent::KVPair(name, value)) => {
+                Some(Entry { name: printable(name), value: printable(value), line })
+            }
+            Ok(LineContent::Comment(_)) => None,
+            Err(_) => {
                 problems.add(
                     line,
-                    text!(
-                        "{escape} is not a valid escape; the line is skipped",
-                        "{escape} 不是 properties 文件的转义；略去该行"
-                    ),
+                    text!("a \\u escape is not valid; the line is skipped", "\\u 转义无效；略去该行"),
                 );
                 None
             }
         }
     }
-}
-
-/// Splits a property line into its name and value at the first unescaped `=`, `:` or blank.
-fn split(text: &str) -> (&str, &str) {
-    let mut escaped = false;
-    for (index, c) in text.char_indices() {
-        if escaped {
-            escaped = false;
-        } else if c == '\\' {
-            escaped = true;
-        } else if matches!(c, '=' | ':' | ' ' | '\t') {
-            let (name, rest) = text.split_at(index);
-            let rest = rest.trim_start_matches([' ', '\t']);
-            let rest = rest.strip_prefix(['=', ':']).unwrap_or(rest);
-            return (name, rest.trim_start_matches([' ', '\t']));
-        }
-    }
-    (text, "")
-}
-
-/// Resolves the backslash escapes of Java's `.properties` syntax in `text`. The error is the text of the invalid escape.
-fn unescape(text: &str) -> Result<String, String> {
-    if !text.contains('\\') {
-        return Ok(text.to_owned());
-    }
-    let mut plain = String::with_capacity(text.len());
-    let mut characters = text.chars();
-    while let Some(c) = characters.next() {
-        if c != '\\' {
-            plain.push(c);
-            continue;
-        }
-        match characters.next() {
-            Some('n') => plain.push('\n'),
-            Some('t') => plain.push('\t'),
-            Some('r') => plain.push('\r'),
-            Some('f') => plain.push('\u{c}'),
-            Some('u') => {
-                let digits: String = characters.by_ref().take(4).collect();
-                let code = u32::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 4);
-                match code {
-                    Some(code) => plain.push(char::from_u32(code).unwrap_or(char::REPLACEMENT_CHARACTER)),
-                    None => return Err(format!("\\u{digits}")),
-                }
-            }
-            Some(other) => plain.push(other),
-            None => {}
-        }
-    }
-    // Values are printed, so control characters are replaced even if they were written as escapes.
-    Ok(plain.chars().map(|c| if c.is_control() && c != '\n' && c != '\t' { '\u{fffd}' } else { c }).collect())
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ enum Syntax {
     Json,
     Logfmt,
     /// The separator, and the number of columns.
-    Csv(char, usize),
+    Csv(u8, usize),
 }
 
 /// A line without its wrapping. It may have line breaks.
@@ -98,7 +98,7 @@ impl Wrapping {
 /// Whether a line is a record of CSV that ends inside a quoted field, which begins with a log entry.
 fn opens_entry(text: &str) -> bool {
     pattern!(
-        r#"^(?:(?:"(?:[^"]|"")*"|[^"\s,;]*(?: [\d:.]+)?)[,;])*"#,
+        r#"^(?:(?:"(?:[^"]|"")*"|[^"\s,;]*(?: [\d:.]+)?)[,;\t])*"#,
         r#""\[?\d{4}-\d\d-\d\d[ T][\d:,.]+\]? +[\[A-Z](?:[^"]|"")*$"#,
     )
     .is_match(text)
@@ -130,8 +130,10 @@ impl Form {
             Some(start) => text.get(..start).filter(|prefix| prefix.contains(char::is_alphanumeric))?,
             None => return Self::before_json(text, before),
         };
-        let syntaxes = [Syntax::Json, Syntax::Logfmt, Syntax::Csv(',', 0), Syntax::Csv(';', 0)];
-        let field = syntaxes.into_iter().find_map(|syntax| {
+        let syntaxes = [Syntax::Json, Syntax::Logfmt, Syntax::Csv(b',', 0), Syntax::Csv(b';', 0)];
+        // A tab also indents a stack frame, so it separates fields only before a quotation mark.
+        let tabs = prefix.contains("\t\"").then_some(Syntax::Csv(b'\t', 0));
+        let field = syntaxes.into_iter().chain(tabs).find_map(|syntax| {
             let (syntax, fields) = syntax.fields(text)?;
             let is_log = |value: &str| {
                 let starts = |line: &str| log_start(without_prefixes(line).0, before) == Some(0);
@@ -229,21 +231,22 @@ impl Syntax {
                 }
             }
             Self::Csv(separator, _) => {
-                while fields.len() < MAX_FIELDS {
-                    let quoted = pattern!(r#"^"(?:[^"]|"")*""#).find(rest).map(|field| field.as_str());
-                    let field = quoted.unwrap_or_else(|| rest.split(separator).next().unwrap_or_default());
-                    let value = quoted
-                        .map_or(field.to_owned(), |field| field[1..field.len() - 1].replace("\"\"", "\""));
-                    fields.push((fields.len().to_string(), value));
-                    match &rest[field.len()..] {
-                        "" => {
-                            return (quoted.is_some() || fields.len() > 1)
-                                .then_some((Self::Csv(separator, fields.len()), fields));
-                        }
-                        more => rest = more.strip_prefix(separator)?,
-                    }
-                }
-                return None;
+                let mut reader = csv::ReaderBuilder::new();
+                // The library accepts stray quotation marks, so it would split JSON too.
+                let is_record = (rest.starts_with('"') || rest.contains(char::from(separator)))
+                    && !pattern!(r#"\{"[^"]"#).is_match(rest);
+                let reader = is_record
+                    .then(|| reader.delimiter(separator).has_headers(false).from_reader(rest.as_bytes()));
+                let mut records = reader?.into_records();
+                // Under a wrong separator, a quoted line break ends the record.
+                let record = records
+                    .next()?
+                    .ok()
+                    .filter(|record| record.len() <= MAX_FIELDS && records.next().is_none())?;
+                fields.extend(
+                    (0..).zip(&record).map(|(column, value)| (format!("{column}"), value.to_owned())),
+                );
+                return Some((Self::Csv(separator, fields.len()), fields));
             }
         }
         Some((self, fields))

@@ -649,8 +649,6 @@ fn major(version: &str) -> Option<u32> {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use super::*;
 
     fn limit(texts: &[&str]) -> Option<(u64, LimitReason)> {

@@ -19,19 +19,19 @@ pub(super) fn counts(findings: &[Finding]) -> Vec<(Severity, usize)> {
 /// A sentence on a dump's direct memory use and its largest holder.
 pub(super) fn standing(account: &Account) -> Text {
     let used = account.direct.counted.map_or(account.direct.found.bytes, |pool| pool.used_bytes);
-    let (exact, readable) = (exact(used), human(used));
+    let (bytes, readable) = (exact(used), human(used));
     let pool = match (account.limit_bytes.filter(|limit| *limit > 0), account.left_bytes) {
         (Some(limit), Some(left)) => {
             let share = used as f64 * 100.0 / limit as f64;
             let (limit, left) = (exact(limit), exact(left));
             text!(
-                "The direct pool uses {exact} of {limit} bytes ({share:.1} %), with {left} free",
-                "直接内存池已用 {exact} 字节，上限 {limit} 字节（{share:.1} %），剩余 {left} 字节"
+                "The direct pool uses {bytes} of {limit} bytes ({share:.1} %), with {left} free",
+                "直接内存池已用 {bytes} 字节，上限 {limit} 字节（{share:.1} %），剩余 {left} 字节"
             )
         }
         _ => text!(
-            "The direct pool uses {exact} bytes ({readable})",
-            "直接内存池已用 {exact} 字节（{readable}）"
+            "The direct pool uses {bytes} bytes ({readable})",
+            "直接内存池已用 {bytes} 字节（{readable}）"
         ),
     };
     let outside = account.uncounted_temporary.bytes;

@@ -63,7 +63,7 @@ pub(crate) fn section(out: &mut String, section: &Section, layout: Layout) {
 fn note(out: &mut String, note: &Note, layout: Layout) {
     for row in wrap(&layout.say(&note.text), layout.width.saturating_sub(2).max(20)) {
         let row = match note.tone {
-            Tone::Plain => row,
+            Tone::Plain => row.into_owned(),
             Tone::Good => layout.good(&row),
             Tone::Warning => layout.warning(&row),
         };

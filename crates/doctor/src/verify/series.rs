@@ -257,10 +257,7 @@ fn time_of_name(facts: &Facts<'_>, file: usize) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use super::*;
-    use crate::evidence::Evidence;
 
     const USED: &str = "jvm_buffer_pool_used_bytes{pool=\"direct\"}";
 

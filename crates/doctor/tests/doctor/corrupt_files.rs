@@ -65,7 +65,7 @@ const CASES: [Case; 15] = [
         good: "java.version=17.0.15\njdk.nio.maxCachedBufferSize=1m\n",
         bad: "java.version=17.0.15\nuser.name=\\u12",
         line: 2,
-        says: "\\u12 is not a valid escape",
+        says: "escape is not valid",
     },
     Case {
         name: "native-memory",

@@ -1,7 +1,6 @@
 //! The steps of the reference incident that need no dump: the topics' limits, where a value is set, and the threads' load.
 
 use weir_doctor::diagnosis::{Diagnosis, verify};
-use weir_doctor::model::Facts;
 use weir_doctor::verify::{HEALTH_CHECKS, Options, Outcome};
 
 use super::{bundle, report};

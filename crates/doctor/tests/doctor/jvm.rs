@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use weir_doctor::evidence::{Evidence, FileKind, MemoryKind, Metric, ThreadRole, collect};
-use weir_doctor::findings::diagnose;
+use weir_doctor::evidence::{Evidence, FileKind, MemoryKind, Metric, ThreadRole, Bundle};
+use weir_doctor::diagnosis::Diagnosis;
 use weir_doctor::model::{Facts, LimitReason};
 
 const BUFFER_BYTES: u64 = 40 << 20;
@@ -203,7 +203,7 @@ fn a_real_jvm_is_understood_line_by_line() {
         let caches = evidence.class_histograms[0].value.instances("sun.nio.ch.Util$BufferCache");
         let pool = facts.pool_used.as_ref().unwrap().value;
         let ids: Vec<_> =
-            Diagnosis::of(&evidence, &[]).findings.into_iter().map(|finding| finding.id).collect();
+            Diagnosis::of(&bundle, &[]).findings.into_iter().map(|finding| finding.id).collect();
         let has = |id: &str| ids.contains(&id);
         assert!(
             has("cached-buffer-setting-ignored") && has("oom-flags-silent") && has("limit-in-force"),

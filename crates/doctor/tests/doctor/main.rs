@@ -17,8 +17,6 @@ mod trials;
 mod variants;
 mod victims;
 
-use std::path::Path;
-
 use weir_doctor::diagnosis::Diagnosis;
 use weir_doctor::evidence::Bundle;
 use weir_doctor::findings::evidence_text;

@@ -4,7 +4,6 @@ use serde_json::Value;
 use weir_doctor::diagnosis::{Diagnosis, verify};
 use weir_doctor::findings::Severity;
 use weir_doctor::language::Language;
-use weir_doctor::model::Facts;
 use weir_doctor::verify::{Options, Verdict, moment_ms};
 
 use super::{bundle, report};

@@ -1,21 +1,22 @@
 //! Renders the report as one HTML page that loads no resources, runs no scripts, and shows the same content when printed.
 //!
 //! Invariants: the page has no script and no external URL, and a content security policy in its head forbids both. All text
-//! that does not come from this program goes through [`escape::Page::text`].
+//! that does not come from this program is escaped by `maud`.
 //!
 //! The page lists the 50 largest buffers and mapped files, and JSON lists all of them. If the heap failed, the page shows
 //! the chart and the table of its holders instead.
 
 mod charts;
 mod compare;
-mod escape;
 mod parts;
 #[cfg(test)]
 pub(super) mod tests;
 mod verify;
 
+use maud::{Html, html};
+
 use crate::evidence::{Evidence, MemoryKind};
-use crate::findings::{Finding, Headline, Severity, no_finding};
+use crate::findings::{Finding, Headline, no_finding};
 use crate::fixes::Fix;
 use crate::language::{Language, Text, text};
 use crate::model::{Dump, Facts};
@@ -23,12 +24,11 @@ use crate::model::{Dump, Facts};
 use super::headline::{counts, standing};
 use super::model::{Bar, Block, Chart, Section, Sections, Segment};
 use crate::format::{exact, human};
-use charts::{Asked, chart};
-use escape::Page;
-use parts::{badges, begin, blocks, end, files, main, notes, open_section, places, term};
+use charts::chart;
+use parts::{badges, blocks, files, notes, page, places, section, with_options};
 
 pub(crate) use compare::sections_html;
-pub use escape::escape_html;
+pub use parts::escape_html;
 pub use verify::verification_html;
 
 /// The maximum number of rows that the HTML report shows of a list that can be arbitrarily long.
@@ -52,70 +52,56 @@ pub(crate) fn html(
     dumps: &[Dump<'_>],
     findings: &[Finding],
     summary: &Summary<'_>,
-    language: Language,
+    lang: Language,
 ) -> String {
-    let mut page = Page::new(language);
     let mut models: Vec<_> = dumps.iter().map(|dump| Sections::of(dump.heap, dump.account, ROWS)).collect();
     if summary.failed_heap.is_some() {
         models.iter_mut().zip(dumps).for_each(|(model, dump)| model.shorten(dump.account));
     }
-    begin(&mut page, &summary.headline.what);
-    why_and_fixes(&mut page, summary);
-    let of_severity = |(severity, count): (Severity, usize)| {
-        let word = severity.counted(count);
-        (severity.name(), text!("{count} {word}", "{word} {count}"; word))
-    };
-    badges(&mut page, counts(findings).into_iter().map(of_severity));
     let facts = Facts::of(evidence, dumps);
-    match &summary.failed_heap {
-        Some(section) => blocks(&mut page, section, section.id),
-        None => {
-            for (index, (dump, model)) in dumps.iter().zip(&models).enumerate() {
-                overview(&mut page, dump, model, index, asked(&facts, dump.account.limit_bytes).as_ref());
+    let why = summary.headline.why.clone().map(|why| (text!("why", "原因"), why));
+    let counts = counts(findings)
+        .into_iter()
+        .map(|(severity, count)| (severity.name(), severity.counted(count), count));
+    let header = html! {
+        @for (label, text) in why.iter().chain(&summary.rows) {
+            p.standing { b { (label.get(lang)) } " " (with_options(text.get(lang))) }
+        }
+        (badges(&counts.collect::<Vec<_>>(), lang))
+        @if let Some(section) = &summary.failed_heap {
+            (blocks(section, section.id, lang))
+        } @else {
+            @for (index, (dump, model)) in dumps.iter().zip(&models).enumerate() {
+                (overview(dump, model, index, asked(&facts, dump.account.limit_bytes), lang))
             }
         }
-    }
-    if let Some((used, limit)) = summary.direct.filter(|_| dumps.is_empty()) {
-        let segments = vec![
-            Segment { kind: "unknown", label: text!("in use", "已用"), bytes: used },
-            Segment { kind: "left", label: text!("free", "剩余"), bytes: limit.saturating_sub(used) },
-        ];
-        let bars = vec![Bar { label: text!("direct pool", "直接内存池"), segments }];
-        chart(
-            &mut page,
-            &Chart::Limit { bars, limit: Some(limit) },
-            "fill",
-            asked(&facts, Some(limit)).as_ref(),
-        );
-    }
+        @if let Some((used, limit)) = summary.direct.filter(|_| dumps.is_empty()) {
+            (chart(&pool_chart(used, limit), "fill", asked(&facts, Some(limit)), lang))
+        }
+    };
     let title = text!("Evidence", "证据");
-    main(&mut page, &contents(&models, &title));
-    all_findings(&mut page, findings);
-    if let Some(section) = &summary.memory {
-        open_section(&mut page, section.id, &section.title);
-        blocks(&mut page, section, section.id);
-        page.raw("</section>\n");
-    }
-    for (index, section) in summary.other_heaps.iter().enumerate() {
-        let id = format!("{}-{}", section.id, index + 1);
-        open_section(&mut page, &id, &section.title);
-        blocks(&mut page, section, &id);
-        page.raw("</section>\n");
-    }
-    models.iter().enumerate().for_each(|(index, model)| account(&mut page, model, index));
-    files(&mut page, evidence, "evidence", &title);
-    end(page)
+    let main = html! {
+        section id="findings" {
+            h2 { (findings_title().get(lang)) }
+            @if findings.is_empty() { p { (no_finding().get(lang)) } }
+            @for each in findings { (finding(each, lang)) }
+        }
+        @if let Some(memory) = &summary.memory { (section(memory, memory.id, lang)) }
+        @for (number, heap) in (1..).zip(&summary.other_heaps) { (section(heap, &format!("{}-{number}", heap.id), lang)) }
+        @for (index, model) in models.iter().enumerate() { (account(model, index, lang)) }
+        (files(evidence, "evidence", &title, lang))
+    };
+    page(&summary.headline.what, header, &contents(&models, &title), main, lang)
 }
 
-/// Writes the cause and the fixes below the headline.
-fn why_and_fixes(page: &mut Page, summary: &Summary<'_>) {
-    let why = summary.headline.why.clone().map(|why| (text!("why", "原因"), why));
-    for (label, text) in why.iter().chain(&summary.rows) {
-        page.raw("<p class=\"standing\"><b>");
-        page.say(label);
-        page.raw("</b> ");
-        page.say_with_options(text);
-        page.raw("</p>");
+fn pool_chart(used: u64, limit: u64) -> Chart {
+    let segments = vec![
+        Segment { kind: "unknown", label: text!("in use", "已用"), bytes: used },
+        Segment { kind: "left", label: text!("free", "剩余"), bytes: limit.saturating_sub(used) },
+    ];
+    Chart::Limit {
+        bars: vec![Bar { label: text!("direct pool", "直接内存池"), segments }],
+        limit: Some(limit),
     }
 }
 
@@ -146,109 +132,77 @@ fn findings_title() -> Text {
     text!("Findings", "诊断结论")
 }
 
-fn all_findings(page: &mut Page, findings: &[Finding]) {
-    open_section(page, "findings", &findings_title());
-    if findings.is_empty() {
-        page.raw("<p>");
-        page.say(&no_finding());
-        page.raw("</p>");
-    }
-    findings.iter().for_each(|each| finding(page, each));
-    page.raw("</section>\n");
-}
-
-fn finding(page: &mut Page, finding: &Finding) {
-    page.raw("<article");
-    page.attribute("class", &format!("finding {}", finding.severity.name()));
-    page.attribute("data-id", finding.id);
-    page.raw("><header><div class=\"between\"><span class=\"badge\">");
-    page.say(&finding.severity.label());
-    page.raw("</span><span class=\"id\">");
-    page.text(finding.id);
-    page.raw("</span></div><h3>");
-    page.say(&finding.title);
-    page.raw("</h3></header><dl class=\"parts\">");
-    term(page, &text!("cause", "原因"));
-    page.raw("<p>");
-    page.say_with_options(&finding.cause);
-    page.raw("</p></dd>");
-    places(page, &finding.evidence);
-    if !finding.remedies.is_empty() {
-        term(page, &text!("fixes", "措施"));
-        page.raw("<ol class=\"remedies\">");
-        finding.remedies.iter().for_each(|each| remedy(page, each));
-        page.raw("</ol></dd>");
-    }
-    page.raw("</dl></article>\n");
-}
-
-fn remedy(page: &mut Page, remedy: &Fix) {
-    page.raw("<li><p>");
-    page.say_with_options(&remedy.action);
-    page.raw("</p><p class=\"effect\">");
-    if let Some(frees) = remedy.frees_bytes {
-        page.say(&text!("frees up to ", "最多释放 "));
-        page.raw("<b class=\"n\"");
-        page.attribute("data-bytes", &frees.to_string());
-        page.raw(">");
-        page.text(&exact(frees));
-        page.raw("</b>");
-        let readable = human(frees);
-        page.say(&text!(" bytes ({readable}) · ", " 字节（{readable}） · "));
-    }
-    page.say(&match remedy.needs_restart {
-        true => text!("needs a restart", "需要重启"),
-        false => text!("no restart needed", "无需重启"),
-    });
-    page.raw("</p>");
-    if let Some(caution) = &remedy.caution {
-        page.raw("<p class=\"caution\">");
-        page.say(&text!("caution: ", "注意："));
-        page.say_with_options(caution);
-        page.raw("</p>");
-    }
-    page.raw("</li>");
-}
-
-/// The largest direct memory allocation that failed. Failures that report a direct memory limit other than `limit` are
-/// ignored.
-fn asked(facts: &Facts<'_>, limit: Option<u64>) -> Option<Asked> {
-    let failures = facts.failures(MemoryKind::Direct).map(|(_, failure)| failure);
-    let here = failures.filter(|failure| failure.limit.is_none() || failure.limit == limit);
-    here.filter_map(|failure| failure.requested).max().map(|bytes| Asked { bytes })
-}
-
-/// Writes the overview of a dump's direct memory use, as a sentence and a chart.
-fn overview(page: &mut Page, dump: &Dump<'_>, model: &Sections, index: usize, asked: Option<&Asked>) {
-    page.raw("<p class=\"standing\">");
-    page.say(&standing(dump.account));
-    page.raw("</p>");
-    for block in model.sections.iter().flat_map(|section| &section.blocks) {
-        if let Block::Chart(of @ Chart::Limit { .. }) = block {
-            chart(page, of, &anchor(index, "fill"), asked);
+fn finding(finding: &Finding, lang: Language) -> Html {
+    html! {
+        article class={ "finding " (finding.severity.name()) } data-id=(finding.id) {
+            header {
+                div.between { span.badge { (finding.severity.label().get(lang)) } span.id { (finding.id) } }
+                h3 { (finding.title.get(lang)) }
+            }
+            dl.parts {
+                dt { (text!("cause", "原因").get(lang)) }
+                dd { p { (with_options(finding.cause.get(lang))) } }
+                (places(&finding.evidence, lang))
+                @if !finding.remedies.is_empty() {
+                    dt { (text!("fixes", "措施").get(lang)) }
+                    dd { ol.remedies { @for each in &finding.remedies { (fix(each, lang)) } } }
+                }
+            }
         }
     }
 }
 
-fn account(page: &mut Page, model: &Sections, index: usize) {
-    page.raw("<section class=\"dump\"");
-    page.attribute("id", &anchor(index, "dump"));
-    page.raw("><h2>");
-    page.say(&text!("Heap dump analysis", "堆转储清单"));
-    page.raw("</h2><p><code><bdi>");
-    page.text(&model.path);
-    page.raw("</bdi></code></p>");
-    notes(page, &model.head.iter().collect::<Vec<_>>());
-    for section in &model.sections {
-        let id = anchor(index, section.id);
-        page.raw("<section");
-        page.attribute("id", &id);
-        page.attribute("class", section.id);
-        page.raw("><h4>");
-        page.say(&section.title);
-        page.raw("</h4>\n");
-        blocks(page, section, &id);
-        page.raw("</section>\n");
+fn fix(fix: &Fix, lang: Language) -> Html {
+    let restart = match fix.needs_restart {
+        true => text!("needs a restart", "需要重启"),
+        false => text!("no restart needed", "无需重启"),
+    };
+    html! {
+        li {
+            p { (with_options(fix.action.get(lang))) }
+            p.effect {
+                @if let Some(frees) = fix.frees_bytes {
+                    (text!("frees up to ", "最多释放 ").get(lang))
+                    b.n data-bytes=(frees) { (exact(frees)) }
+                    (text!(" bytes ({size}) · ", " 字节（{size}） · ", size = human(frees)).get(lang))
+                }
+                (restart.get(lang))
+            }
+            @if let Some(caution) = &fix.caution {
+                p.caution { (text!("caution: ", "注意：").get(lang)) (with_options(caution.get(lang))) }
+            }
+        }
     }
-    page.raw("</section>\n");
+}
+
+/// The largest direct memory allocation that failed. Failures that report a direct memory limit other than `limit` are
+/// ignored.
+fn asked(facts: &Facts<'_>, limit: Option<u64>) -> Option<u64> {
+    let failures = facts.failures(MemoryKind::Direct).map(|(_, failure)| failure);
+    let here = failures.filter(|failure| failure.limit.is_none() || failure.limit == limit);
+    here.filter_map(|failure| failure.requested).max()
+}
+
+/// The overview of a dump's direct memory use, as a sentence and a chart.
+fn overview(dump: &Dump<'_>, model: &Sections, index: usize, asked: Option<u64>, lang: Language) -> Html {
+    html! {
+        p.standing { (standing(dump.account).get(lang)) }
+        @for block in model.sections.iter().flat_map(|section| &section.blocks) {
+            @if let Block::Chart(of @ Chart::Limit { .. }) = block { (chart(of, &anchor(index, "fill"), asked, lang)) }
+        }
+    }
+}
+
+fn account(model: &Sections, index: usize, lang: Language) -> Html {
+    html! {
+        section.dump id=(anchor(index, "dump")) {
+            h2 { (text!("Heap dump analysis", "堆转储清单").get(lang)) }
+            p { code { bdi { (model.path) } } }
+            (notes(&model.head.iter().collect::<Vec<_>>(), lang))
+            @for section in &model.sections {
+                @let id = anchor(index, section.id);
+                section id=(id) class=(section.id) { h4 { (section.title.get(lang)) } (blocks(section, &id, lang)) }
+            }
+        }
+    }
 }

@@ -1,124 +1,130 @@
-//! Writes the parts that all HTML reports share: the page's head and footer, tables, lists, and references to the evidence.
+//! The parts that all HTML reports share: the page around them, tables, lists, and references to the evidence.
 
+use maud::{DOCTYPE, Html, html};
+
+use super::charts::chart;
 use crate::evidence::{Evidence, FileKind, FileNote};
 use crate::format::{exact, human, signed};
 use crate::language::{Language, Text, text};
 use crate::model::Proof;
+use crate::pattern::pattern;
 use crate::report::model::{Block, Cell, Chart, Judged, Kind, Note, Section, Table, Tone, Way, more};
-
-use super::charts::chart;
-use super::escape::Page;
+use crate::terminal::is_hidden;
 
 /// Most evidence lines that are shown for one item.
 const PROOFS: usize = 50;
+const POLICY: &str =
+    "default-src 'none'; style-src 'unsafe-inline'; img-src data:; base-uri 'none'; form-action 'none'";
 
-/// Begins an HTML page and opens its header, which [`main`] closes.
-pub(super) fn begin(page: &mut Page, title: &Text) {
-    head(page, title);
-    page.raw("<body>\n<header><p class=\"kicker\">");
-    page.say(&text!("weir doctor · memory of a JVM", "weir doctor · JVM 的内存"));
-    page.raw("</p><h1>");
-    page.say(title);
-    page.raw("</h1>");
-}
-
-/// Writes the links to the page's sections, and closes its header.
-pub(super) fn main(page: &mut Page, links: &[(String, Text)]) {
-    page.raw("</header>\n<nav");
-    page.attribute("aria-label", text!("contents", "目录").get(page.language));
-    page.raw("><ul>");
-    for (to, says) in links {
-        page.raw("<li><a");
-        page.attribute("href", &format!("#{to}"));
-        page.raw(">");
-        page.say(says);
-        page.raw("</a></li>");
-    }
-    page.raw("</ul></nav>\n<main>\n");
-}
-
-/// Appends the footer and the closing tags to an HTML page, and returns the finished page.
-pub(super) fn end(mut page: Page) -> String {
-    page.raw("</main>\n<footer>");
+/// A whole page. `header` follows the title, and `links` has the anchor and the title of each section of `main`.
+pub(super) fn page(
+    title: &Text,
+    header: Html,
+    links: &[(String, Text)],
+    main: Html,
+    lang: Language,
+) -> String {
     let version = env!("CARGO_PKG_VERSION");
-    page.say(&text!(
+    let footer = text!(
         "weir doctor {version}. This page loads no external resources and runs no scripts. It contains the JVM's thread \
          names, file names and settings, and may contain topic names, client and group ids, and addresses.",
         "weir doctor {version}。本页不加载任何外部内容，也不运行脚本。页中含有 JVM 的线程名、文件名与配置，还可能含有主题名、客户端与消费组 ID 及地址。"
-    ));
-    page.raw("</footer>\n</body>\n</html>\n");
-    page.finish()
-}
-
-/// Opens a section with its heading.
-pub(super) fn open_section(page: &mut Page, id: &str, title: &Text) {
-    page.raw("<section");
-    page.attribute("id", id);
-    page.raw("><h2>");
-    page.say(title);
-    page.raw("</h2>\n");
-}
-
-/// Writes badges with counts, such as findings by severity. Each comes with the CSS class of its colour.
-pub(super) fn badges(page: &mut Page, counts: impl IntoIterator<Item = (&'static str, Text)>) {
-    let mut counts = counts.into_iter().peekable();
-    if counts.peek().is_none() {
-        return;
-    }
-    page.raw("<ul class=\"counts\">");
-    for (class, says) in counts {
-        page.raw("<li><span");
-        page.attribute("class", &format!("badge {class}"));
-        page.raw(">");
-        page.say(&says);
-        page.raw("</span></li>");
-    }
-    page.raw("</ul>");
-}
-
-/// Writes the start of an HTML page, from the doctype up to the body.
-fn head(page: &mut Page, title: &Text) {
-    page.raw("<!DOCTYPE html>\n<html");
-    page.attribute(
-        "lang",
-        match page.language {
-            Language::English => "en",
-            Language::Chinese => "zh-CN",
-        },
     );
-    page.raw(
-        "><head><meta charset=\"utf-8\">\
-         <meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src 'unsafe-inline'; img-src data:; \
-         base-uri 'none'; form-action 'none'\">\
-         <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\
-         <meta name=\"referrer\" content=\"no-referrer\"><meta name=\"color-scheme\" content=\"light dark\">\
-         <link rel=\"icon\" href=\"data:,\"><title>weir doctor: ",
-    );
-    page.say(title);
-    page.raw("</title>\n<style>\n");
-    page.raw(include_str!("style.css"));
-    page.raw("</style></head>\n");
+    let body = html! {
+        header {
+            p.kicker { (text!("weir doctor · memory of a JVM", "weir doctor · JVM 的内存").get(lang)) }
+            h1 { (title.get(lang)) }
+            (header)
+        }
+        nav aria-label=(text!("contents", "目录").get(lang)) {
+            ul { @for (to, says) in links { li { a href={ "#" (to) } { (says.get(lang)) } } } }
+        }
+        main { (main) }
+        footer { (footer.get(lang)) }
+    };
+    let page = html! {
+        (DOCTYPE)
+        html lang=(if lang == Language::Chinese { "zh-CN" } else { "en" }) {
+            head {
+                meta charset="utf-8";
+                meta http-equiv="Content-Security-Policy" content=(POLICY);
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                meta name="referrer" content="no-referrer";
+                meta name="color-scheme" content="light dark";
+                link rel="icon" href="data:,";
+                title { (visible(html! { "weir doctor: " (title.get(lang)) })) }
+                style { (Html::from_already_escaped_const(include_str!("style.css"))) }
+            }
+            body { (visible(body)) }
+        }
+    };
+    page.into_string() + "\n"
 }
 
-/// Writes a section's blocks: charts and tables first, then the sentences. `id` is the section's anchor.
-pub(super) fn blocks(page: &mut Page, section: &Section, id: &str) {
-    let name = section.title.get(page.language).to_owned();
-    for block in &section.blocks {
-        match block {
-            // The chart of the direct memory limit is skipped here, because it is drawn at the top of the page.
-            Block::Note(_) | Block::Chart(Chart::Limit { .. }) => {}
-            Block::Table(each) | Block::Details(each) => table(page, each, &name),
-            Block::Chart(each) => chart(page, each, id, None),
-            Block::Ways(all, left) => ways(page, all, *left),
-            Block::Judged(heads, all) => judged(page, heads, all, &name),
-            Block::Differ(heads, all) => differ(page, heads, all, &name),
+/// Shows invisible and bidirectional control characters as their code points.
+fn visible(markup: Html) -> Html {
+    let mut out = String::new();
+    for c in markup.into_string().chars() {
+        if is_hidden(c) { out += &format!("⟨U+{:04X}⟩", u32::from(c)) } else { out.push(c) }
+    }
+    Html::from_already_escaped(out)
+}
+
+/// Escapes text for an element of a page. Invisible characters are shown as their code points.
+pub fn escape_html(text: &str) -> String {
+    visible(html! { (text) }).into_string()
+}
+
+/// A text whose JVM options and settings are marked as code, so that they do not break at a hyphen.
+pub(super) fn with_options(text: &str) -> Html {
+    let option = pattern!(r"-(?:D[a-z]|XX:|Xm)[\w.:+=-]*\w|\b[a-z]\w*(?:\.[\w-]+)+=[\w.-]*\w");
+    let mut options = option.find_iter(text);
+    html! {
+        @for prose in option.split(text) {
+            (prose)
+            @if let Some(found) = options.next() { code.option { (found.as_str()) } }
         }
     }
-    let said = section.blocks.iter().filter_map(|block| match block {
-        Block::Note(note) => Some(note),
-        _ => None,
-    });
-    notes(page, &said.collect::<Vec<_>>());
+}
+
+pub(super) fn section(of: &Section, id: &str, lang: Language) -> Html {
+    html! { section id=(id) { h2 { (of.title.get(lang)) } (blocks(of, id, lang)) } }
+}
+
+/// Badges with counts, such as findings by severity. Each comes with the CSS class of its colour.
+pub(super) fn badges(counts: &[(&str, Text, usize)], lang: Language) -> Html {
+    html! {
+        @if !counts.is_empty() {
+            ul.counts {
+                @for (class, word, count) in counts {
+                    li { span class={ "badge " (class) } { (text!("{count} {word}", "{word} {count}"; word).get(lang)) } }
+                }
+            }
+        }
+    }
+}
+
+/// A section's blocks: charts and tables first, then the sentences. `id` is the section's anchor.
+pub(super) fn blocks(section: &Section, id: &str, lang: Language) -> Html {
+    let name = section.title.get(lang);
+    let said = section
+        .blocks
+        .iter()
+        .filter_map(|block| if let Block::Note(note) = block { Some(note) } else { None });
+    html! {
+        @for block in &section.blocks {
+            @match block {
+                // The chart of the direct memory limit is drawn at the top of the page.
+                Block::Note(_) | Block::Chart(Chart::Limit { .. }) => {}
+                Block::Table(each) | Block::Details(each) => { (table(each, name, lang)) }
+                Block::Chart(each) => { (chart(each, id, None, lang)) }
+                Block::Ways(all, left) => { ul.ways { @for each in all { (way(each, lang)) } } (rest(*left, lang)) }
+                Block::Judged(heads, all) => { (judged(heads, all, name, lang)) }
+                Block::Differ(heads, all) => { (differ(heads, all, name, lang)) }
+            }
+        }
+        (notes(&said.collect::<Vec<_>>(), lang))
+    }
 }
 
 fn words(heads: &[Text; 3]) -> Vec<(Kind, Text)> {
@@ -126,241 +132,157 @@ fn words(heads: &[Text; 3]) -> Vec<(Kind, Text)> {
     heads.map(|head| (Kind::Words, head.clone())).collect()
 }
 
-fn judged(page: &mut Page, heads: &[Text; 3], all: &[Judged], name: &str) {
+fn judged(heads: &[Text; 3], all: &[Judged], name: &str, lang: Language) -> Html {
     let heads = words(heads);
-    open_table(page, name, &heads);
-    for Judged { tone, word, what, why } in all {
-        page.raw("<tr><th scope=\"row\"><bdi>");
-        page.say(what);
-        page.raw(match tone {
-            Tone::Good => "</bdi></th><td class=\"words\"><span class=\"badge good\">",
-            Tone::Warning => "</bdi></th><td class=\"words\"><span class=\"badge warning\">",
-            Tone::Plain => "</bdi></th><td class=\"words\"><span class=\"badge\">",
-        });
-        page.say(word);
-        page.raw("</span></td>");
-        if heads.len() > 2 {
-            page.raw("<td class=\"words\">");
-            page.say(why);
-            page.raw("</td>");
+    let rows = html! {
+        @for Judged { tone, word, what, why } in all {
+            tr {
+                th scope="row" { bdi { (what.get(lang)) } }
+                td.words { span.badge.good[*tone == Tone::Good].warning[*tone == Tone::Warning] { (word.get(lang)) } }
+                @if heads.len() > 2 { td.words { (why.get(lang)) } }
+            }
         }
-        page.raw("</tr>\n");
-    }
-    page.raw("</tbody></table></div>\n");
+    };
+    scrolling(name, &heads, rows, lang)
 }
 
-fn differ(page: &mut Page, heads: &[Text; 3], all: &[[Text; 3]], name: &str) {
-    open_table(page, name, &words(heads));
-    for [name, before, after] in all {
-        page.raw("<tr><th scope=\"row\"><code><bdi>");
-        page.say(name);
-        page.raw("</bdi></code></th>");
-        for value in [before, after] {
-            page.raw("<td class=\"words\"><bdi>");
-            page.say(value);
-            page.raw("</bdi></td>");
+fn differ(heads: &[Text; 3], all: &[[Text; 3]], name: &str, lang: Language) -> Html {
+    let rows = html! {
+        @for [name, before, after] in all {
+            tr {
+                th scope="row" { code { bdi { (name.get(lang)) } } }
+                @for value in [before, after] { td.words { bdi { (value.get(lang)) } } }
+            }
         }
-        page.raw("</tr>\n");
-    }
-    page.raw("</tbody></table></div>\n");
+    };
+    scrolling(name, &words(heads), rows, lang)
 }
 
-pub(super) fn term(page: &mut Page, says: &Text) {
-    page.raw("<dt>");
-    page.say(says);
-    page.raw("</dt><dd>");
-}
-
-/// Writes the citations of the evidence, if there are any.
-pub(super) fn places(page: &mut Page, proofs: &[Proof]) {
-    if proofs.is_empty() {
-        return;
-    }
-    term(page, &text!("evidence", "证据"));
-    page.raw("<ul class=\"proofs\">");
+/// The citations of the evidence, if there are any. Consecutive citations of one line share a heading.
+pub(super) fn places(proofs: &[Proof], lang: Language) -> Html {
     let mut before = None;
-    for proof in proofs.iter().take(PROOFS) {
-        page.raw("<li>");
-        // Consecutive citations of the same file and line share one heading.
-        if before.replace((&proof.file, proof.line)) != Some((&proof.file, proof.line)) {
-            page.raw("<code class=\"place\"><bdi>");
-            page.text(&proof.file.display().to_string());
-            page.raw("</bdi>");
-            if proof.line > 0 {
-                page.text(&format!(":{}", proof.line));
-            }
-            page.raw("</code>");
+    html! {
+        @if !proofs.is_empty() {
+            dt { (text!("evidence", "证据").get(lang)) }
+            dd { ul.proofs {
+                @for Proof { file, line, says } in proofs.iter().take(PROOFS) {
+                    li {
+                        @if before.replace((file, line)) != Some((file, line)) {
+                            code.place { bdi { (file.display()) } @if *line > 0 { ":" (line) } }
+                        }
+                        bdi { (says.get(lang)) }
+                    }
+                }
+                @if proofs.len() > PROOFS { li.soft { (more((proofs.len() - PROOFS) as u64).get(lang)) } }
+            } }
         }
-        page.raw("<bdi>");
-        page.say(&proof.says);
-        page.raw("</bdi></li>");
     }
-    let left = proofs.len().saturating_sub(PROOFS);
-    if left > 0 {
-        page.raw("<li class=\"soft\">");
-        page.say(&more(left as u64));
-        page.raw("</li>");
-    }
-    page.raw("</ul></dd>");
 }
 
-pub(super) fn notes(page: &mut Page, notes: &[&Note]) {
-    if notes.is_empty() {
-        return;
+pub(super) fn notes(notes: &[&Note], lang: Language) -> Html {
+    let class = |tone| match tone {
+        Tone::Plain => None,
+        Tone::Good => Some("good"),
+        Tone::Warning => Some("warn"),
+    };
+    html! {
+        @if !notes.is_empty() { ul.plain { @for note in notes { li class=[class(note.tone)] { (note.text.get(lang)) } } } }
     }
-    page.raw("<ul class=\"plain\">");
-    for note in notes {
-        page.raw(match note.tone {
-            Tone::Plain => "<li>",
-            Tone::Good => "<li class=\"good\">",
-            Tone::Warning => "<li class=\"warn\">",
-        });
-        page.say(&note.text);
-        page.raw("</li>");
-    }
-    page.raw("</ul>\n");
 }
 
-/// Opens a table that scrolls by itself where the page is narrower than it.
-fn open_table(page: &mut Page, name: &str, heads: &[(Kind, Text)]) {
-    page.raw("<div class=\"scroll\" role=\"region\" tabindex=\"0\"");
-    page.attribute("aria-label", name);
-    let sizes =
-        heads.iter().filter(|(kind, _)| matches!(kind, Kind::Bytes | Kind::Sizes | Kind::Exact)).count();
-    page.raw(if sizes > 1 { "><table><thead><tr>" } else { "><table class=\"one\"><thead><tr>" });
-    for (kind, head) in heads {
-        page.raw(if *kind == Kind::Words {
-            "<th scope=\"col\" class=\"words\">"
-        } else {
-            "<th scope=\"col\">"
-        });
-        page.say(head);
-        page.raw("</th>");
-    }
-    page.raw("</tr></thead><tbody>\n");
-}
-
-fn table(page: &mut Page, table: &Table, name: &str) {
-    open_table(page, name, &table.heads);
-    for row in &table.rows {
-        page.raw("<tr>");
-        for (column, cell) in row.iter().enumerate() {
-            page.raw(match table.heads.get(column) {
-                _ if column == 0 => "<th scope=\"row\">",
-                Some((Kind::Words, _)) => "<td class=\"words\">",
-                _ => "<td>",
-            });
-            match cell {
-                Cell::Nothing => {}
-                Cell::Text(says) => {
-                    page.raw("<bdi>");
-                    page.say(says);
-                    page.raw("</bdi>");
-                }
-                Cell::Part(says) => {
-                    page.raw("<bdi class=\"part\">");
-                    page.say(says);
-                    page.raw("</bdi>");
-                }
-                Cell::Count(count) => page.text(&exact(*count)),
-                Cell::Of(part, whole) => {
-                    let (part, whole) = (exact(*part), exact(*whole));
-                    page.say(&text!("{part} of {whole}", "{part}/{whole}"));
-                }
-                Cell::Bytes(value) => {
-                    page.text(&exact(*value));
-                    page.raw("<small>");
-                    page.text(&human(*value));
-                    page.raw("</small>");
-                }
-                Cell::Difference(value) => page.text(&signed(*value)),
-                Cell::Share(share) => page.text(&format!("{:.1} %", share * 100.0)),
+/// A table that scrolls by itself where the page is narrower than it.
+fn scrolling(name: &str, heads: &[(Kind, Text)], rows: Html, lang: Language) -> Html {
+    let sizes = heads.iter().filter(|(kind, _)| matches!(kind, Kind::Bytes | Kind::Sizes | Kind::Exact));
+    html! {
+        div.scroll role="region" tabindex="0" aria-label=(name) {
+            table class=[(sizes.count() <= 1).then_some("one")] {
+                thead { tr { @for (kind, head) in heads { th scope="col" class=[class_of(*kind)] { (head.get(lang)) } } } }
+                tbody { (rows) }
             }
-            page.raw(if column == 0 { "</th>" } else { "</td>" });
         }
-        page.raw("</tr>\n");
-    }
-    page.raw("</tbody></table></div>\n");
-    rest(page, table.more);
-}
-
-fn rest(page: &mut Page, left: u64) {
-    if left > 0 {
-        page.raw("<p class=\"soft\">");
-        page.say(&more(left));
-        page.raw("</p>\n");
     }
 }
 
-fn ways(page: &mut Page, ways: &[Way], left: u64) {
-    page.raw("<ul class=\"ways\">");
-    for way in ways {
-        page.raw("<li><div class=\"between\"><b><bdi>");
-        page.text(&way.name);
-        page.raw("</bdi></b><span class=\"n\">");
-        page.text(&exact(way.bytes));
-        page.raw(" <small>");
-        page.text(&human(way.bytes));
-        let count = exact(way.buffers);
-        let buffers = if way.buffers == 1 { "buffer" } else { "buffers" };
-        page.say(&text!(" · {count} {buffers}", " · {count} 个缓冲区"));
-        page.raw("</small></span></div>");
-        if !way.path.is_empty() {
-            page.raw(if way.complete { "<ol class=\"rooted\">" } else { "<ol>" });
-            for step in &way.path {
-                page.raw("<li><bdi>");
-                page.text(step);
-                page.raw("</bdi></li>");
+fn class_of(kind: Kind) -> Option<&'static str> {
+    (kind == Kind::Words).then_some("words")
+}
+
+fn table(table: &Table, name: &str, lang: Language) -> Html {
+    let rows = html! {
+        @for row in &table.rows {
+            tr {
+                @for (column, (each, (kind, _))) in row.iter().zip(&table.heads).enumerate() {
+                    @if column == 0 { th scope="row" { (cell(each, lang)) } } @else { td class=[class_of(*kind)] { (cell(each, lang)) } }
+                }
             }
-            page.raw("</ol>");
         }
-        page.raw("</li>");
-    }
-    page.raw("</ul>\n");
-    rest(page, left);
+    };
+    html! { (scrolling(name, &table.heads, rows, lang)) (rest(table.more, lang)) }
 }
 
-/// Writes the section that lists each evidence file's recognized kinds and the parts that could not be parsed.
-pub(super) fn files(page: &mut Page, evidence: &Evidence, id: &str, title: &Text) {
-    open_section(page, id, title);
+fn cell(cell: &Cell, lang: Language) -> Html {
+    match cell {
+        Cell::Nothing => html! {},
+        Cell::Text(says) => html! { bdi { (says.get(lang)) } },
+        Cell::Part(says) => html! { bdi.part { (says.get(lang)) } },
+        Cell::Count(count) => html! { (exact(*count)) },
+        Cell::Of(part, whole) => html! { (exact(*part)) (text!(" of ", "/").get(lang)) (exact(*whole)) },
+        Cell::Bytes(value) => html! { (exact(*value)) small { (human(*value)) } },
+        Cell::Difference(value) => html! { (signed(*value)) },
+        Cell::Share(share) => html! { (format!("{:.1} %", share * 100.0)) },
+    }
+}
+
+fn rest(left: u64, lang: Language) -> Html {
+    html! { @if left > 0 { p.soft { (more(left).get(lang)) } } }
+}
+
+fn way(way: &Way, lang: Language) -> Html {
+    let (count, buffers) = (exact(way.buffers), if way.buffers == 1 { "buffer" } else { "buffers" });
+    let buffers = text!(" · {count} {buffers}", " · {count} 个缓冲区");
+    html! {
+        li {
+            div.between {
+                b { bdi { (way.name) } }
+                span.n { (exact(way.bytes)) " " small { (human(way.bytes)) (buffers.get(lang)) } }
+            }
+            @if !way.path.is_empty() {
+                ol class=[way.complete.then_some("rooted")] { @for step in &way.path { li { bdi { (step) } } } }
+            }
+        }
+    }
+}
+
+/// The section that lists each evidence file's recognized kinds and the parts that could not be parsed.
+pub(super) fn files(evidence: &Evidence, id: &str, title: &Text, lang: Language) -> Html {
     let heads = [
         (Kind::Words, text!("file", "文件")),
         (Kind::Words, text!("recognized as", "识别为")),
         (Kind::Count, text!("lines", "行数")),
         (Kind::Words, text!("not parsed", "未能理解之处")),
     ];
-    open_table(page, title.get(page.language), &heads);
-    evidence.files.iter().for_each(|each| file(page, each));
-    page.raw("</tbody></table></div></section>\n");
+    let rows = html! { @for each in &evidence.files { (file(each, lang)) } };
+    html! { section id=(id) { h2 { (title.get(lang)) } (scrolling(title.get(lang), &heads, rows, lang)) } }
 }
 
-fn file(page: &mut Page, file: &FileNote) {
-    page.raw("<tr><th scope=\"row\"><code><bdi>");
-    page.text(&file.path.display().to_string());
-    page.raw("</bdi></code></th><td class=\"words\">");
-    if file.kinds.is_empty() {
-        page.say(&text!("format not recognized", "不是可识别的类型"));
-    }
-    let kinds: Vec<_> = file.kinds.iter().map(|kind| kind.label()).collect();
-    page.say(&Text::join(&kinds, ", ", "、"));
-    page.raw("</td><td>");
-    if file.lines > 0 && !file.kinds.contains(&FileKind::HeapDump) {
-        page.text(&exact(file.lines));
-    }
-    page.raw("</td><td class=\"words\">");
-    if !file.problems.is_empty() {
-        page.raw("<ul class=\"plain\">");
-        for problem in &file.problems {
-            page.raw("<li class=\"warn\">");
-            if problem.line > 0 {
-                let line = problem.line;
-                page.say(&text!("line {line}: ", "第 {line} 行："));
+fn file(file: &FileNote, lang: Language) -> Html {
+    let mut kinds: Vec<_> = file.kinds.iter().map(|kind| kind.label()).collect();
+    kinds.extend(kinds.is_empty().then(|| text!("format not recognized", "不是可识别的类型")));
+    let line = |line| text!("line {line}: ", "第 {line} 行：");
+    html! {
+        tr {
+            th scope="row" { code { bdi { (file.path.display()) } } }
+            td.words { (Text::join(&kinds, ", ", "、").get(lang)) }
+            td { @if file.lines > 0 && !file.kinds.contains(&FileKind::HeapDump) { (exact(file.lines)) } }
+            td.words {
+                @if !file.problems.is_empty() {
+                    ul.plain {
+                        @for problem in &file.problems {
+                            li.warn { @if problem.line > 0 { (line(problem.line).get(lang)) } bdi { (problem.text.get(lang)) } }
+                        }
+                    }
+                }
             }
-            page.raw("<bdi>");
-            page.say(&problem.text);
-            page.raw("</bdi></li>");
         }
-        page.raw("</ul>");
     }
-    page.raw("</td></tr>\n");
 }

@@ -119,7 +119,7 @@ fn nothing_from_outside_becomes_markup_or_hides() {
 
 /// The malicious test name as it appears in a page, escaped for HTML.
 const SHOWN: &str =
-    "&lt;/title&gt;&lt;script&gt;alert(1)&lt;/script&gt;&quot;&#39;&gt;&lt;img src=x onerror=y&gt;&amp;lt;";
+    "&lt;/title&gt;&lt;script&gt;alert(1)&lt;/script&gt;&quot;'&gt;&lt;img src=x onerror=y&gt;&amp;lt;";
 
 /// Fails if an HTML report contains markup that was injected through its input. Returns the text between the page's tags.
 fn harmless(page: &str) -> Vec<String> {

@@ -2,7 +2,7 @@
 
 use weir_doctor::compare::Growth;
 use weir_doctor::diagnosis::Diagnosis;
-use weir_doctor::graph::Scope;
+use weir_doctor::evidence::Scope;
 use weir_doctor::language::Language;
 use weir_doctor::model::Facts;
 use weir_doctor::terminal::Layout;

@@ -5,8 +5,6 @@ use std::path::Path;
 use weir_doctor::account::{Account, Class, Holds};
 use weir_doctor::heap::{Books, Heap, Held, Options, Progress};
 use weir_doctor::hprof::Origin;
-use weir_doctor::language::Language;
-use weir_doctor::report;
 
 use super::writer::{Shape, Value, Writer, broker, broker_without_numbers};
 

@@ -6,8 +6,6 @@ use std::path::Path;
 use weir_doctor::account::{Account, Class, Holds};
 use weir_doctor::heap::{Heap, Held, Options, Progress};
 use weir_doctor::hprof::Origin;
-use weir_doctor::language::Language;
-use weir_doctor::report;
 
 use super::writer::{Broker, IN_FLIGHT, Shape, Value, Writer, broker};
 

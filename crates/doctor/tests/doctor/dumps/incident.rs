@@ -14,9 +14,7 @@ use weir_doctor::format::human;
 use weir_doctor::heap::{Heap, Options, Progress};
 use weir_doctor::hprof::Origin;
 use weir_doctor::jvm_plan::{JvmInputs, jvm_plan};
-use weir_doctor::language::Language;
 use weir_doctor::model::Dump;
-use weir_doctor::report;
 
 use super::writer::{Bits, Broker, Shape, Value};
 

@@ -13,9 +13,8 @@ use weir_doctor::account::{Account, Class};
 use weir_doctor::diagnosis::Diagnosis;
 use weir_doctor::evidence::Bundle;
 use weir_doctor::heap::{Books, Heap, Held, Options, Progress};
-use weir_doctor::language::Language;
 use weir_doctor::model::Dump;
-use weir_doctor::report;
+use weir_doctor::hprof::Origin;
 
 /// The homes of the JDKs at hand, by major version: `JAVA_HOME`, the path's, those that lie where systems put them, and
 /// `WEIR_JDKS`.

@@ -8,8 +8,7 @@ use serde_json::{Value, json};
 use weir_doctor::account::{Account, Class, Holds};
 use weir_doctor::heap::{Heap, Held, Options, Progress};
 use weir_doctor::hprof::Origin;
-use weir_doctor::language::Language;
-use weir_doctor::{DoctorError, report};
+use weir_doctor::DoctorError;
 
 use super::writer::{
     CACHED, FILE, GARBAGE, IN_FLIGHT, LEAKED, MAPPED, Shape, Value as V, Writer, broker, gzip,
@@ -331,11 +330,7 @@ fn other_formats_are_refused_with_their_name() {
     odd[22] = 5;
     assert!(refused(&odd).to_string().contains("the identifier size is 5 bytes"));
     assert!(!refused(&odd).is_retriable());
-    let missing = Heap::read(
-        &Origin::open(Path::new("/no/such/file")).unwrap(),
-        &Options::default(),
-        &Progress::default(),
-    );
+    let missing = Origin::open(Path::new("/no/such/file"));
     assert!(missing.unwrap_err().to_string().contains("cannot read /no/such/file"));
 }
 
