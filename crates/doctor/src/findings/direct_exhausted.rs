@@ -14,7 +14,7 @@ use crate::evidence::{MemoryKind, Metric, OutOfMemory, ThreadRole, as_bytes};
 use crate::fixes::explanation::{Explanation, Share, weigh};
 use crate::fixes::{CACHE_CAP, DIRECT, Reduction, To};
 use crate::format::percent;
-use crate::jvm_plan::{JvmPlan, JvmTerm, main_settings};
+use crate::jvm_plan::{JvmPlan, JvmTerm};
 use crate::model::owner::{Owner, is_consumer};
 use crate::model::threads::POOLS;
 use crate::model::{MANY_CLIENT_THREADS, Model, Shortage, agent};
@@ -422,15 +422,10 @@ fn thread_cache(
         }));
         remedies.sort_by_key(|remedy| Reverse(remedy.frees_bytes));
         if dump.is_none() || facts.assumes_plan() {
-            // The estimates still order the fixes. Only the cap's saving is stated, if a dump or the thread counts give it.
-            let has_counts = facts.settings().is_some_and(|found| {
-                let mut counts =
-                    main_settings(&found.value).into_iter().filter(|name| name.ends_with(".threads"));
-                found.value.has_all_listeners() && !counts.any(|name| facts.assumes(name))
-            });
+            // The estimates still order the fixes. Only the cap's saving is stated, because the bytes in use bound it.
             for fix in &mut remedies {
                 let empties = matches!(fix.subject, Some(CACHE_CAP | agent::WINDOW_PROPERTY));
-                fix.frees_bytes = fix.frees_bytes.filter(|_| empties && (has_counts || dump.is_some()));
+                fix.frees_bytes = fix.frees_bytes.filter(|_| empties);
             }
         }
     }
