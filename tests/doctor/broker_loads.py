@@ -172,7 +172,7 @@ def quota_client_ids(broker: Broker, changed: bool) -> None:
 
 def tls_connections(broker: Broker, changed: bool) -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    client, context = with_topic(broker, 1), ssl.create_default_context(cafile=broker.dir / "cert.pem")
+    client, context = with_topic(broker, 1), ssl.create_default_context(cafile=broker.dir / "ca/ca.crt")
     address = ("127.0.0.1", int(broker.properties["listeners"].rsplit(":", 1)[1]))
     with contextlib.ExitStack() as opened:
         for _ in range(1500):

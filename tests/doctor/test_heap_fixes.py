@@ -16,7 +16,7 @@ from types import SimpleNamespace
 import pytest
 
 from doctor import broker_loads, containers, rows
-from weirtest import agent, brokers, cgroups, frames, jvm, kit, plugins
+from weirtest import agent, brokers, certificates, cgroups, frames, jvm, kit, plugins
 from weirtest.logins import write_properties
 
 MIB = 1 << 20
@@ -129,15 +129,13 @@ HEALTHY = [
 
 
 def tls_listener(directory: Path) -> tuple[tuple[int, int], dict[str, object]]:
-    """A broker's ports, and settings whose last listener uses TLS with the certificate cert.pem."""
-    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=localhost", "-addext",
-                    "subjectAltName=DNS:localhost,IP:127.0.0.1", "-keyout", "key.pem", "-out", "cert.pem"], cwd=directory, check=True, capture_output=True)
-    (store := directory / "store.pem").write_text((directory / "key.pem").read_text() + (directory / "cert.pem").read_text())
+    """A broker's ports, and settings whose last listener uses TLS. Clients trust ca/ca.crt."""
+    identity = certificates.Authority(directory).issue("localhost")
     plain, controller, tls = (brokers.free_port() for _ in range(3))
     advertised = f"PLAINTEXT://127.0.0.1:{plain},SSL://127.0.0.1:{tls}"
     return (plain, controller), {"listeners": f"CONTROLLER://127.0.0.1:{controller},{advertised}", "advertised.listeners": advertised,
                                  "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL",
-                                 "ssl.keystore.type": "PEM", "ssl.keystore.location": store}
+                                 **identity.properties()}
 
 
 def doctor(*files: Path | str) -> str:
@@ -180,7 +178,7 @@ class Attempt:
             ports, settings = tls_listener(self.directory)
             broker = brokers.Broker(f"kafka-{version}", self.directory / "broker", settings, "256m", java_options=["-XX:TieredStopAtLevel=1"], ports=ports)
             self.settings = {"security.protocol": self.change or "PLAINTEXT", "ssl.truststore.type": "PEM",
-                             "ssl.truststore.location": self.directory / "cert.pem"}
+                             "ssl.truststore.location": self.directory / "ca/ca.crt"}
             self.run_client(version, options, classes, settings["listeners"].rsplit("/", 1)[1])
             broker.kill()
         else:
