@@ -43,11 +43,6 @@ pub enum DoctorError {
 }
 
 impl DoctorError {
-    /// Whether the same call can succeed later, which is true only of I/O errors.
-    pub fn is_retriable(&self) -> bool {
-        matches!(self, Self::Io { .. })
-    }
-
     pub(crate) fn io(path: &Path, source: io::Error) -> Self {
         Self::Io { path: path.to_path_buf(), source }
     }

@@ -21,11 +21,6 @@ impl Language {
             Self::Chinese => "zh",
         }
     }
-
-    /// Returns the language that has this code, such as `en`.
-    pub fn of_code(code: &str) -> Option<Self> {
-        [Self::English, Self::Chinese].into_iter().find(|language| language.code() == code)
-    }
 }
 
 /// A text in both languages of the reports.
@@ -39,7 +34,7 @@ pub struct Text {
 
 impl Text {
     /// Creates a text that is the same in every language, such as a name, a number or a quotation.
-    pub fn verbatim(text: impl Into<String>) -> Self {
+    pub(crate) fn verbatim(text: impl Into<String>) -> Self {
         let en = text.into();
         Self { zh: en.clone(), en }
     }
@@ -112,7 +107,5 @@ mod tests {
         let whole = text!("{of} in {place}", "{place} 中的 {of}", place = "heap"; of);
         assert_eq!((whole.en.as_str(), whole.zh.as_str()), ("3 threads in heap", "heap 中的 3 个线程"));
         assert_eq!(Text::join([&of, &Text::verbatim("x")], ", ", "、").zh, "3 个线程、x");
-        assert_eq!(Language::of_code("zh"), Some(Language::Chinese));
-        assert_eq!(Language::of_code("de"), None);
     }
 }

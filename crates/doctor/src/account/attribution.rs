@@ -16,11 +16,11 @@ pub struct ThreadUse {
     /// The index of the thread group that this thread belongs to.
     pub group: usize,
     /// Bytes in the thread's buffer cache.
-    pub cached_bytes: u64,
+    pub(crate) cached_bytes: u64,
     /// Capacities of the cached buffers, largest first.
     pub cached_buffers: Vec<u64>,
     /// The bytes of the temporary direct buffers that the thread's I/O calls in progress are using.
-    pub in_flight_bytes: u64,
+    pub(crate) in_flight_bytes: u64,
     /// Capacities of the in-flight buffers, largest first.
     pub in_flight_buffers: Vec<u64>,
     /// The cached and in-flight bytes that count against the `direct` pool.
@@ -47,7 +47,7 @@ pub struct Spread {
     /// The median of the bytes per thread.
     pub p50: u64,
     /// The 95th percentile of the bytes per thread.
-    pub p95: u64,
+    pub(crate) p95: u64,
     /// The largest number of bytes that one thread of the group holds.
     pub max: u64,
     /// Total bytes of the group's threads.
@@ -82,11 +82,11 @@ pub struct Group {
     pub listener: Option<String>,
     /// The key that groups threads which hold buffers but have no known role: their name with each number replaced, or their
     /// class if they have no name.
-    pub pattern: Option<String>,
+    pub(crate) pattern: Option<String>,
     /// Number of threads in the group.
     pub threads: u64,
     /// Number of threads with a buffer cache, even an empty one: they have done I/O through heap buffers.
-    pub with_cache: u64,
+    pub(crate) with_cache: u64,
     /// The number of temporary I/O buffers that the threads of this group hold.
     pub buffers: u64,
     /// The distribution of buffer bytes over the group's threads.
@@ -94,7 +94,7 @@ pub struct Group {
     /// The bytes of this thread group's buffers that the JVM counts in its `direct` buffer pool.
     pub counted_bytes: u64,
     /// This thread group's fraction, from 0 to 1, of all native memory that threads and objects hold.
-    pub share: f64,
+    pub(crate) share: f64,
 }
 
 impl Group {

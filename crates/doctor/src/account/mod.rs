@@ -20,8 +20,10 @@ use std::collections::HashMap;
 
 use crate::heap::{Allocation, Books, Heap, Held, Pool};
 
-pub use attribution::{Group, Spread, ThreadUse};
-pub use conclusions::{Conclusion, Holds};
+pub use attribution::Group;
+pub(crate) use attribution::{Spread, ThreadUse};
+pub(crate) use conclusions::Conclusion;
+pub use conclusions::Holds;
 
 /// The category of a native allocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -163,7 +165,7 @@ pub struct Owner {
     /// The number and total size of this owner's native allocations.
     pub sum: Sum,
     /// The size of this owner's largest native allocation, in bytes.
-    pub largest_bytes: u64,
+    pub(crate) largest_bytes: u64,
     /// The reference path that leads to this owner's largest native allocation.
     pub path: Vec<String>,
     /// Whether the reference path to the largest allocation begins at a GC root.
@@ -183,12 +185,12 @@ pub struct Account {
     pub limit_bytes: Option<u64>,
     /// Bytes available to the next direct allocation: the direct memory limit minus the capacity of all buffers in the
     /// direct pool.
-    pub left_bytes: Option<u64>,
+    pub(crate) left_bytes: Option<u64>,
     /// The sum of the temporary direct buffers, cached or in use by an I/O call, that no JVM buffer pool counts.
-    pub uncounted_temporary: Sum,
+    pub(crate) uncounted_temporary: Sum,
     /// The bytes of native memory that threads and objects hold, in a JVM pool or not. Each thread group's share refers to
     /// this total.
-    pub whole_bytes: u64,
+    pub(crate) whole_bytes: u64,
     /// The JVM's threads grouped by role. The groups that hold the most bytes come first.
     pub groups: Vec<Group>,
     /// Threads that have temporary buffers, those with most bytes first.

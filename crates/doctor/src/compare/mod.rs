@@ -96,9 +96,9 @@ pub struct Figure {
     /// The values that this compared figure has in the first and in the second capture.
     pub pair: Pair,
     /// The places in the first capture's evidence from which this figure was read.
-    pub before_from: Vec<Proof>,
+    pub(crate) before_from: Vec<Proof>,
     /// The places in the second capture's files that show this figure's value.
-    pub after_from: Vec<Proof>,
+    pub(crate) after_from: Vec<Proof>,
 }
 
 /// One category of native allocations in one JVM pool, compared between the two captures.
@@ -122,13 +122,13 @@ pub struct Group {
     /// The number of threads in the thread group, in both captures.
     pub threads: Pair,
     /// Number of threads that hold buffers.
-    pub threads_with_bytes: Pair,
+    pub(crate) threads_with_bytes: Pair,
     /// The number of temporary buffers that the threads of this group hold, in both captures.
     pub buffers: Pair,
     /// The total bytes that the threads of this group hold, in both captures.
-    pub sum_bytes: Pair,
+    pub(crate) sum_bytes: Pair,
     /// The bytes of the thread that holds the most in this group, in both captures.
-    pub max_bytes: Pair,
+    pub(crate) max_bytes: Pair,
 }
 
 /// One thread's direct buffers, compared between two captures. Threads are matched by name, and threads with the same name
@@ -138,9 +138,9 @@ pub struct Thread {
     /// The full thread name, including its numbers.
     pub name: String,
     /// Bytes in the thread's buffer cache.
-    pub cached_bytes: Pair,
+    pub(crate) cached_bytes: Pair,
     /// Bytes of the buffers that I/O calls in progress use.
-    pub in_flight_bytes: Pair,
+    pub(crate) in_flight_bytes: Pair,
     /// The number of the thread's temporary buffers in each capture, both cached and in use by I/O calls.
     pub buffers: Pair,
 }
@@ -205,7 +205,7 @@ impl Place {
 
 /// How a finding changed from the first capture to the second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fate {
+pub(crate) enum Fate {
     /// Only the second capture has the finding.
     New,
     /// Both captures have the finding.
@@ -218,7 +218,7 @@ pub enum Fate {
 
 impl Fate {
     /// The identifier of this value in JSON.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::New => "new",
             Self::Remains => "remains",
@@ -234,7 +234,7 @@ pub struct RuleChange {
     /// The stable identifier of the diagnosis rule whose findings are compared.
     pub id: &'static str,
     /// How the findings of this diagnosis rule changed from the first capture to the second.
-    pub fate: Fate,
+    pub(crate) fate: Fate,
     /// The severity and title of this diagnosis rule's most severe finding in the first of the two compared captures.
     pub before: Option<(Severity, Text)>,
     /// Severity and title of the most severe finding in the second capture.
@@ -243,7 +243,7 @@ pub struct RuleChange {
 
 /// An item that cannot be fully compared between the two captures, with the reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Gap {
+pub(crate) struct Gap {
     /// The name of an item that cannot be compared between the two captures.
     pub what: Text,
     /// The reason why the item cannot be compared.
@@ -265,13 +265,13 @@ pub struct Comparison {
     /// excluded.
     pub owners: Vec<Holder>,
     /// The changes in mapped files.
-    pub mapped_files: Vec<Holder>,
+    pub(crate) mapped_files: Vec<Holder>,
     /// The settings that differ between the two captures.
     pub settings: Vec<Setting>,
     /// The changes in the findings, by rule.
     pub findings: Vec<RuleChange>,
     /// The items that cannot be compared between the captures, with the reasons.
-    pub gaps: Vec<Gap>,
+    pub(crate) gaps: Vec<Gap>,
 }
 
 /// Compares two captures.

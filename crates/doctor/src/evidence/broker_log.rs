@@ -59,7 +59,7 @@ pub struct OutOfMemory {
     /// The names of the threads that failed, as far as the log shows them.
     pub threads: Vec<String>,
     /// How often this failure occurred, with the line numbers and times of its first and last occurrence.
-    pub repeats: Repeats,
+    pub(crate) repeats: Repeats,
     /// The message of the first `OutOfMemoryError`.
     pub message: String,
     /// The stack of the first failure, innermost frame first, without files and lines.
@@ -81,7 +81,7 @@ pub struct RefusedReceive {
     /// The size limit in bytes that the refused requests exceeded.
     pub limit: Option<u64>,
     /// How often the broker refused such a receive, with the lines and times.
-    pub repeats: Repeats,
+    pub(crate) repeats: Repeats,
     /// The peers that the broker's log names as senders of the refused requests.
     pub peers: Vec<String>,
 }
@@ -90,13 +90,13 @@ pub struct RefusedReceive {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BrokerLog {
     /// Out-of-memory failures, grouped by kind, requested size, thread role, date, limit and top stack frames.
-    pub out_of_memory: Vec<OutOfMemory>,
+    pub(crate) out_of_memory: Vec<OutOfMemory>,
     /// The requests that the broker refused to receive, keyed by the size that it read from their length prefix.
     pub refused: BTreeMap<i64, RefusedReceive>,
     /// Occurrences of `Processor got uncaught exception`.
-    pub processor_errors: Repeats,
+    pub(crate) processor_errors: Repeats,
     /// The Kafka version logged at startup, and its line.
-    pub kafka_version: Option<(String, u64)>,
+    pub(crate) kafka_version: Option<(String, u64)>,
     /// The last `KafkaConfig values:` block that the broker logged, and its line.
     pub config: Option<(ServerProperties, u64)>,
     /// GC log lines found in the same file.
@@ -104,7 +104,7 @@ pub struct BrokerLog {
     /// Number of lines that look like log entries.
     pub entries: u64,
     /// The time of the log's last entry in milliseconds, by the clock of the process that wrote the log.
-    pub last_ms: Option<i64>,
+    pub(crate) last_ms: Option<i64>,
 }
 
 /// Parses a broker's log line by line.

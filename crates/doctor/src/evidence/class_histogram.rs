@@ -29,7 +29,7 @@ pub struct ClassHistogram {
     /// The row with the total of all classes.
     pub total: Option<ClassRow>,
     /// The version of the JDK that the rows name, such as `17.0.15`.
-    pub java_version: Option<(String, u64)>,
+    pub(crate) java_version: Option<(String, u64)>,
 }
 
 impl ClassHistogram {

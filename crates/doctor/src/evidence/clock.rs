@@ -54,20 +54,20 @@ pub struct Repeats {
     /// The total number of times that the event occurred.
     pub count: u64,
     /// Line of the first occurrence.
-    pub first_line: u64,
+    pub(crate) first_line: u64,
     /// Line of the last occurrence.
-    pub last_line: u64,
+    pub(crate) last_line: u64,
     /// The time of the event's first occurrence in milliseconds, by the clock of the process that wrote the log.
-    pub first_ms: Option<i64>,
+    pub(crate) first_ms: Option<i64>,
     /// The time of the event's last occurrence, in milliseconds.
-    pub last_ms: Option<i64>,
+    pub(crate) last_ms: Option<i64>,
     /// The latest time of any occurrence, even if the clock ran backwards.
-    pub latest_ms: Option<i64>,
+    pub(crate) latest_ms: Option<i64>,
     /// Number of occurrences in the longest run in which none is more than [`Repeats::RUN_GAP_MS`] after the one
     /// before.
-    pub longest_run: u64,
+    pub(crate) longest_run: u64,
     /// The duration of the longest run of repeated events, in milliseconds.
-    pub longest_run_ms: i64,
+    pub(crate) longest_run_ms: i64,
     run: u64,
     run_start_ms: i64,
 }
@@ -75,7 +75,7 @@ pub struct Repeats {
 impl Repeats {
     /// A longer pause than this ends a run of repeated events. A failing direct memory reservation takes half a second, and
     /// several threads may fail in turn.
-    pub const RUN_GAP_MS: i64 = 3000;
+    pub(crate) const RUN_GAP_MS: i64 = 3000;
 
     /// Creates the record of an event that has occurred once, at `line` of the evidence and at an unknown time.
     pub(crate) fn at(line: u64) -> Self {

@@ -70,7 +70,7 @@ pub struct Evidence {
     pub files: Vec<FileNote>,
     pub vm_flags: Vec<Found<VmFlags>>,
     pub command_lines: Vec<Found<VmCommandLine>>,
-    pub versions: Vec<Found<VmVersion>>,
+    pub(crate) versions: Vec<Found<VmVersion>>,
     pub system_properties: Vec<Found<SystemProperties>>,
     pub native_memory: Vec<Found<NativeMemory>>,
     pub class_histograms: Vec<Found<ClassHistogram>>,
@@ -79,7 +79,7 @@ pub struct Evidence {
     pub kernel: Vec<Found<Kernel>>,
     pub metrics: Vec<Found<Metrics>>,
     pub server_properties: Vec<Found<ServerProperties>>,
-    pub broker_logs: Vec<Found<BrokerLog>>,
+    pub(crate) broker_logs: Vec<Found<BrokerLog>>,
     pub gc_logs: Vec<Found<GcLog>>,
 }
 
@@ -312,6 +312,6 @@ mod tests {
         let said: Vec<_> = folder.problems.iter().map(|problem| problem.text.en.as_str()).collect();
         assert_eq!(said, ["pipe or device skipped: endless", "broken link: loop", "broken link: lost"]);
         let error = Bundle::collect(&[dir.path().join("absent")]).unwrap_err();
-        assert!(error.is_retriable() && error.to_string().contains("absent"), "{error}");
+        assert!(error.to_string().contains("absent"), "{error}");
     }
 }

@@ -13,11 +13,11 @@ pub struct GcLog {
     /// Collections that `System.gc()` asked for: each failing reservation of direct memory asks for one.
     pub system_gc: Repeats,
     /// Number of `System.gc()` collections that were full, stop-the-world ones.
-    pub full_system_gc: u64,
+    pub(crate) full_system_gc: u64,
     /// Number of pauses of any cause.
     pub pauses: u64,
     /// The JDK, such as `17.0.15+6`.
-    pub java_version: Option<(String, u64)>,
+    pub(crate) java_version: Option<(String, u64)>,
     /// Memory that the JVM sees, in bytes: the container's limit where there is one.
     pub memory: Option<(u64, u64)>,
     /// The maximum heap size, in bytes.

@@ -16,7 +16,7 @@ pub struct HeapInfo {
     /// The maximum heap size and its line, if the collector reports it.
     pub max: Option<(u64, u64)>,
     /// Metaspace that is used.
-    pub metaspace_used: Option<(u64, u64)>,
+    pub(crate) metaspace_used: Option<(u64, u64)>,
 }
 
 /// The words that begin a heap description, each with the garbage collector that prints them.

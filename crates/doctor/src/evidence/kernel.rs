@@ -17,21 +17,21 @@ pub struct Kernel {
     /// The process's resident memory, including mapped files.
     pub resident: At<u64>,
     /// Peak resident memory.
-    pub resident_peak: At<u64>,
+    pub(crate) resident_peak: At<u64>,
     /// Memory in RAM that no file backs: heap, buffers, stacks, what libraries allocate.
     pub anonymous: At<u64>,
     /// The process's resident shared memory that is not backed by a file.
     pub shared: At<u64>,
     /// Pages of mapped files in RAM.
-    pub of_files: At<u64>,
+    pub(crate) of_files: At<u64>,
     /// The process's memory that is swapped out.
-    pub swapped: At<u64>,
+    pub(crate) swapped: At<u64>,
     /// Threads of the process.
     pub threads: At<u64>,
     /// Soft limit on open files.
-    pub open_files_limit: At<u64>,
+    pub(crate) open_files_limit: At<u64>,
     /// Soft limit on the address space; absent where there is none.
-    pub address_space_limit: At<u64>,
+    pub(crate) address_space_limit: At<u64>,
     /// Number of memory mappings of the process.
     pub maps: At<u64>,
     /// `vm.max_map_count`: maps that a process may have.
@@ -39,11 +39,11 @@ pub struct Kernel {
     /// The machine's total memory, in bytes.
     pub machine: At<u64>,
     /// The smallest memory limit of the process's cgroups; absent if none has a limit.
-    pub group_limit: At<u64>,
+    pub(crate) group_limit: At<u64>,
     /// Memory use of the innermost cgroup, including page cache.
-    pub group_current: At<u64>,
+    pub(crate) group_current: At<u64>,
     /// OOM kills in the innermost cgroup. Outer cgroups also count unrelated processes.
-    pub group_kills: At<u64>,
+    pub(crate) group_kills: At<u64>,
     /// Free memory of the machine, from a crash log.
     pub(crate) machine_free: At<u64>,
     /// The kill happened because the machine ran out of memory, not a cgroup.

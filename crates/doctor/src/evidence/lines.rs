@@ -12,10 +12,10 @@ use crate::language::{Text, text};
 
 /// Longest line that is read whole, in bytes; the rest is dropped and reported. The longest real lines are class paths
 /// of some tens of kilobytes.
-pub const MAX_LINE_BYTES: usize = 256 << 10;
+pub(crate) const MAX_LINE_BYTES: usize = 256 << 10;
 
 /// The maximum number of problems that are kept for one evidence file. If there are more, their number is reported.
-pub const MAX_PROBLEMS: usize = 50;
+pub(crate) const MAX_PROBLEMS: usize = 50;
 
 /// Something in a file that could not be read or is not as it should be. The rest of the file was read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,14 +28,14 @@ pub struct Problem {
 
 /// The problems found in one file: at most [`MAX_PROBLEMS`], plus the error that ended reading and a count of those dropped.
 #[derive(Debug, Clone, Default)]
-pub struct Problems {
+pub(crate) struct Problems {
     kept: Vec<Problem>,
     dropped: u64,
 }
 
 impl Problems {
     /// Records a problem at `line` of the evidence file. Problems beyond `MAX_PROBLEMS` are only counted.
-    pub fn add(&mut self, line: u64, text: Text) {
+    pub(crate) fn add(&mut self, line: u64, text: Text) {
         if self.kept.len() < MAX_PROBLEMS {
             self.kept.push(Problem { line, text });
         } else {
@@ -49,7 +49,7 @@ impl Problems {
     }
 
     /// The problems in the order of their lines; a last one says how many more there were.
-    pub fn into_vec(mut self) -> Vec<Problem> {
+    pub(crate) fn into_vec(mut self) -> Vec<Problem> {
         let dropped = self.dropped;
         if dropped > 0 {
             self.kept.push(Problem {
@@ -63,7 +63,7 @@ impl Problems {
 
 /// A line without its terminator.
 #[derive(Debug, Clone, Copy)]
-pub struct Line<'a> {
+pub(crate) struct Line<'a> {
     /// The line number, starting at 1.
     pub number: u64,
     /// The line's text, with colour codes removed and control characters other than tabs replaced.
@@ -71,7 +71,7 @@ pub struct Line<'a> {
 }
 
 /// A reader that splits arbitrary bytes into lines of text. Input is untrusted.
-pub struct Lines<'a> {
+pub(crate) struct Lines<'a> {
     input: Box<dyn BufRead + 'a>,
     compressed: bool,
     number: u64,
@@ -105,7 +105,7 @@ impl<'a> Lines<'a> {
     ///
     /// # Errors
     /// When not even the first bytes can be read.
-    pub fn new(input: impl Read + 'a) -> io::Result<Self> {
+    pub(crate) fn new(input: impl Read + 'a) -> io::Result<Self> {
         let mut input = BufReader::with_capacity(64 << 10, input);
         let compressed = input.fill_buf()?.starts_with(&GZIP_MAGIC);
         let input: Box<dyn Read + 'a> =
@@ -131,24 +131,19 @@ impl<'a> Lines<'a> {
         })
     }
 
-    /// Whether the input is compressed with gzip.
-    pub fn is_compressed(&self) -> bool {
-        self.compressed
-    }
-
     /// Returns the buffered input without consuming it, so that a file can be recognised by its first bytes.
-    pub fn peek(&mut self) -> &[u8] {
+    pub(crate) fn peek(&mut self) -> &[u8] {
         self.input.fill_buf().unwrap_or_default()
     }
 
     /// The number of lines returned so far.
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.number
     }
 
     /// Returns the next line. A read error ends the input, and a line that is too long is truncated; both are recorded in
     /// `problems`.
-    pub fn next(&mut self, problems: &mut Problems) -> Option<Line<'_>> {
+    pub(crate) fn next(&mut self, problems: &mut Problems) -> Option<Line<'_>> {
         if self.finished {
             return None;
         }

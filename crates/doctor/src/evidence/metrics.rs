@@ -56,13 +56,13 @@ pub enum Metric {
 
 /// One scraped value, which may be NaN.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Point {
+pub(crate) struct Point {
     /// The value of the metric in this sample.
     pub value: f64,
     /// The line number in the evidence file.
     pub line: u64,
     /// The sample's time in milliseconds since 1970, if the scrape gives it.
-    pub at_ms: Option<i64>,
+    pub(crate) at_ms: Option<i64>,
     /// The sample's labels other than those that identify its metric or JVM pool. They distinguish processes within one
     /// file, and are usually empty.
     pub target: String,
@@ -96,13 +96,13 @@ pub struct Series {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Metrics {
     /// Series by metric and label. The label is a pool, listener or processor, and is often empty.
-    pub series: BTreeMap<(Metric, String), Series>,
+    pub(crate) series: BTreeMap<(Metric, String), Series>,
     /// The individual samples, in file order, of the few metrics whose course over time is checked.
-    pub points: BTreeMap<Metric, Vec<Point>>,
+    pub(crate) points: BTreeMap<Metric, Vec<Point>>,
     /// The PromQL selectors for the metrics of the `direct` buffer pool and of the process, as this exporter spells them.
     pub selectors: BTreeMap<Metric, String>,
     /// The version of the JVM, where the exporter names it.
-    pub java_version: Option<(String, u64)>,
+    pub(crate) java_version: Option<(String, u64)>,
     /// Number of samples read, including those of unused metrics.
     pub samples: u64,
 }

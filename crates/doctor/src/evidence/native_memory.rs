@@ -18,9 +18,9 @@ pub struct Category {
     /// Bytes of live `malloc`s.
     pub malloc: Option<u64>,
     /// Number of live `malloc`s.
-    pub malloc_count: Option<u64>,
+    pub(crate) malloc_count: Option<u64>,
     /// The peak of the bytes allocated with `malloc`. JDK 11 does not report it.
-    pub malloc_peak: Option<u64>,
+    pub(crate) malloc_peak: Option<u64>,
     /// The line number in the evidence file.
     pub line: u64,
 }

@@ -25,7 +25,7 @@ pub struct Number {
     /// The line that sets the value; `None` for a default or an override.
     pub line: Option<u64>,
     /// Whether the value is Kafka's default for the setting.
-    pub is_default: bool,
+    pub(crate) is_default: bool,
 }
 
 /// A listener with its own network threads. Its security protocol decides how large their cached buffers get.
@@ -36,7 +36,7 @@ pub struct BrokerListener {
     /// The security protocol; `None` if the protocol map does not give one.
     pub protocol: Option<SecurityProtocol>,
     /// Whether this is a controller listener.
-    pub is_controller: bool,
+    pub(crate) is_controller: bool,
     /// The line that defines the listener.
     pub line: Option<u64>,
 }
@@ -116,7 +116,7 @@ impl ServerProperties {
     }
 
     /// Whether the file describes a KRaft node.
-    pub fn is_kraft(&self) -> bool {
+    pub(crate) fn is_kraft(&self) -> bool {
         self.text("process.roles").is_some_and(|roles| !roles.is_empty())
     }
 
@@ -156,7 +156,7 @@ impl ServerProperties {
     }
 
     /// A number that may be set for one listener, `listener.name.<name>.<property>`.
-    pub fn listener_number(&self, listener: &str, name: &str) -> Number {
+    pub(crate) fn listener_number(&self, listener: &str, name: &str) -> Number {
         let own = format!("listener.name.{}.{name}", listener.to_ascii_lowercase());
         match self.settings.get(&own).and_then(|setting| setting.value.trim().parse().ok()) {
             Some(value) => Number { value, line: self.line(&own), is_default: false },

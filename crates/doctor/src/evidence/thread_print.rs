@@ -9,7 +9,7 @@ const MAX_NAME_CHARACTERS: usize = 256;
 
 /// What a thread was doing with direct memory when the dump was taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NativeUse {
+pub(crate) enum NativeUse {
     /// The thread's stack shows no use of direct memory.
     None,
     /// The thread reads or writes through a temporary direct buffer: the buffer is on its stack, not in its cache.
@@ -26,9 +26,9 @@ pub struct PrintedThread {
     /// The thread's state, such as `RUNNABLE`. The JVM's own threads have none.
     pub state: Option<String>,
     /// Whether it is a Java thread, as opposed to one of the JVM's own.
-    pub is_java: bool,
+    pub(crate) is_java: bool,
     /// What the thread was doing with direct memory; see [`NativeUse`].
-    pub native_use: NativeUse,
+    pub(crate) native_use: NativeUse,
     /// The line number in the evidence file.
     pub line: u64,
 }
@@ -44,7 +44,7 @@ pub struct ThreadPrint {
 
 impl ThreadPrint {
     /// The version in [`ThreadPrint::jvm`], such as `17.0.15+6`.
-    pub fn java_version(&self) -> Option<(&str, u64)> {
+    pub(crate) fn java_version(&self) -> Option<(&str, u64)> {
         let (jvm, line) = self.jvm.as_ref()?;
         let (_, rest) = jvm.rsplit_once('(')?;
         Some((rest.split([' ', ')']).next()?, *line))

@@ -62,7 +62,7 @@ impl ThreadRole {
     }
 
     /// The role that a stack frame or a logger's name indicates.
-    pub fn of_frame(frame: &str) -> Option<Self> {
+    pub(crate) fn of_frame(frame: &str) -> Option<Self> {
         [
             ("kafka.network.Processor", Self::Network),
             ("Processor got uncaught exception", Self::Network),

@@ -16,7 +16,7 @@ pub struct VmCommandLine {
     /// Main class and its arguments.
     pub java_command: Option<(String, u64)>,
     /// Jars of the class path that name a version of Kafka.
-    pub kafka_jar: Option<(String, u64)>,
+    pub(crate) kafka_jar: Option<(String, u64)>,
 }
 
 impl VmCommandLine {
@@ -51,7 +51,7 @@ impl VmCommandLine {
     }
 
     /// Whether the boolean flag `name` is on, judged by the last `-XX:+name` or `-XX:-name`, and the line of that argument.
-    pub fn switch(&self, name: &str) -> Option<(bool, u64)> {
+    pub(crate) fn switch(&self, name: &str) -> Option<(bool, u64)> {
         self.arguments.iter().rev().find_map(|(text, line)| {
             let option = text.strip_prefix("-XX:")?;
             match (option.strip_prefix('+'), option.strip_prefix('-')) {

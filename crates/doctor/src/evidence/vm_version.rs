@@ -12,7 +12,7 @@ pub struct VmVersion {
     /// was found.
     pub vm: Option<(String, u64)>,
     /// The Java version, such as `17.0.15`, and its line.
-    pub java_version: Option<(String, u64)>,
+    pub(crate) java_version: Option<(String, u64)>,
 }
 
 /// Whether a line is the first of `VM.version`.

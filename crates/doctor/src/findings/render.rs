@@ -100,7 +100,7 @@ pub(crate) fn proofs(out: &mut String, layout: Layout, all: &[Proof], most: usiz
 }
 
 /// Renders the first lines of a report, which say what failed and why.
-pub fn headline_text(headline: &Headline, layout: Layout) -> String {
+pub(crate) fn headline_text(headline: &Headline, layout: Layout) -> String {
     let mut out = String::new();
     let (label, colour) = match headline.severity {
         Some(Severity::Note) => (text!("fine", "正常"), "1;32"),

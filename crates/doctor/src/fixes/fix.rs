@@ -31,7 +31,7 @@ pub struct Fix {
     pub frees_bytes: Option<u64>,
     pub needs_restart: bool,
     /// The fix's limitations or risks.
-    pub caution: Option<Text>,
+    pub(crate) caution: Option<Text>,
     /// Fixes with the same subject are duplicates. By default it is the first setting that the fix changes.
     pub(crate) subject: Option<&'static str>,
     pub(crate) changes: Vec<(&'static str, To)>,

@@ -115,7 +115,7 @@ impl Holders {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct Holder {
+pub struct Holder {
     pub(crate) known: Option<&'static Cause>,
     /// The Java field that holds the heap memory, as `package.Class.field`.
     pub(crate) field: String,

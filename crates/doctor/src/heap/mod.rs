@@ -26,8 +26,8 @@ use std::path::PathBuf;
 use crate::hprof::Problem;
 use crate::language::Text;
 
-pub use name::Name;
-pub use natives::{Pool, Statics};
+pub(crate) use name::Name;
+pub(crate) use natives::{Pool, Statics};
 pub use pass::Progress;
 
 /// How a dump is read.
@@ -54,9 +54,9 @@ pub struct Condition {
     /// The path of the file.
     pub path: PathBuf,
     /// Size of the file on disk, in bytes.
-    pub stored_bytes: u64,
+    pub(crate) stored_bytes: u64,
     /// Size of the dump after decompression, in bytes.
-    pub size_bytes: u64,
+    pub(crate) size_bytes: u64,
     /// Number of gzip members; 0 for an uncompressed file.
     pub gzip_members: usize,
     /// The `x` in the dump's HPROF format version 1.0.x.
@@ -64,17 +64,17 @@ pub struct Condition {
     /// The size of an object id in this dump, in bytes.
     pub id_bytes: usize,
     /// When the dump was begun, milliseconds since 1970.
-    pub time_ms: u64,
+    pub(crate) time_ms: u64,
     /// If the dump ends inside a record, the least number of bytes that are missing.
     pub truncated: Option<u64>,
     /// Whether a segmented dump lacks its end record, or the dump lacks all of its objects.
-    pub end_missing: bool,
+    pub(crate) end_missing: bool,
     /// Records that could not be read.
     pub problems: Vec<Problem>,
     /// The number of further unreadable records, which are only counted and not listed in `problems`.
-    pub more_problems: u64,
+    pub(crate) more_problems: u64,
     /// The description of the corruption in the dump's gzip data, if there is any.
-    pub gzip_problem: Option<Text>,
+    pub(crate) gzip_problem: Option<Text>,
     /// Number of GC roots of all kinds.
     pub roots: u64,
     /// Number of GC roots that are threads.
@@ -90,9 +90,9 @@ pub struct Condition {
     /// Whether classes came after objects in the file, which costs an extra pass.
     pub late_classes: bool,
     /// The number of passes that were made over the heap dump or parts of it, not counting the passes that only read names.
-    pub passes: usize,
+    pub(crate) passes: usize,
     /// The bytes of the heap dump that were read, summed over all passes.
-    pub bytes_read: u64,
+    pub(crate) bytes_read: u64,
 }
 
 impl Condition {
@@ -106,7 +106,7 @@ impl Condition {
     }
 
     /// Whether a buffer for which no holder was found is certainly garbage.
-    pub fn proves_garbage(&self) -> bool {
+    pub(crate) fn proves_garbage(&self) -> bool {
         self.is_complete() && !self.stacks_missing
     }
 }

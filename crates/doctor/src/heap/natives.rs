@@ -89,7 +89,7 @@ pub struct Statics {
     /// The counters of the direct pool, from `java.nio.Bits`.
     pub direct: Option<Pool>,
     /// The effective limit of the JVM's direct buffer pool, in bytes.
-    pub max_direct_bytes: Option<u64>,
+    pub(crate) max_direct_bytes: Option<u64>,
     /// The counters of mapped files, from `FileChannelImpl`.
     pub mapped: Option<Pool>,
     /// The size of the largest temporary buffer that a thread may cache; `i64::MAX` means no limit.

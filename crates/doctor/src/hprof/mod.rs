@@ -12,19 +12,22 @@ mod visitor;
 mod walk;
 mod window;
 
-pub use source::{Origin, Reader};
-pub use split::{Part, split};
+pub use source::Origin;
+pub(crate) use split::Part;
+pub(crate) use split::split;
+pub(crate) use visitor::Root;
 pub(crate) use visitor::number;
-pub use visitor::{ClassDump, FieldType, Fields, Reading, Root, Statics, Visitor};
-pub use walk::{Place, Problem, Walk};
+pub(crate) use visitor::{ClassDump, FieldType, Reading, Visitor};
+pub(crate) use walk::Walk;
+pub(crate) use walk::{Place, Problem};
 
 use crate::DoctorError;
 
 /// The first bytes of every heap dump.
-pub const MAGIC: &[u8] = b"JAVA PROFILE 1.0.";
+pub(crate) const MAGIC: &[u8] = b"JAVA PROFILE 1.0.";
 
 /// Whether content that begins with `head` is a heap dump.
-pub fn is_heap_dump(head: &[u8]) -> bool {
+pub(crate) fn is_heap_dump(head: &[u8]) -> bool {
     head.starts_with(MAGIC)
 }
 
@@ -36,9 +39,9 @@ pub struct Header {
     /// Bytes of an object's id: 4 or 8.
     pub id_bytes: usize,
     /// The time at which the JVM began writing the heap dump, in milliseconds since 1970.
-    pub time_ms: u64,
+    pub(crate) time_ms: u64,
     /// The size of the HPROF header, in bytes.
-    pub size_bytes: u64,
+    pub(crate) size_bytes: u64,
 }
 
 impl Header {

@@ -101,17 +101,17 @@ impl Origin {
     }
 
     /// Size of the file on disk, in bytes.
-    pub fn stored_bytes(&self) -> u64 {
+    pub(crate) fn stored_bytes(&self) -> u64 {
         self.stored_bytes
     }
 
     /// Whether the content is gzip.
-    pub fn is_gzip(&self) -> bool {
+    pub(crate) fn is_gzip(&self) -> bool {
         self.gzip
     }
 
     /// Size of the dump in bytes. For gzip it is known only after one complete read.
-    pub fn size_bytes(&self) -> Option<u64> {
+    pub(crate) fn size_bytes(&self) -> Option<u64> {
         if self.gzip { self.inflated.get().map(|known| known.size_bytes) } else { Some(self.stored_bytes) }
     }
 
@@ -127,7 +127,7 @@ impl Origin {
 
     /// Whether the dump can be read in parallel: readers at different offsets then do about as much work in total as one
     /// reader.
-    pub fn is_divisible(&self) -> bool {
+    pub(crate) fn is_divisible(&self) -> bool {
         !self.gzip || self.inflated.get().is_some_and(|known| known.points.len() > 1)
     }
 
@@ -170,7 +170,7 @@ enum Kind<'a> {
 
 impl Reader<'_> {
     /// Whether this reader can jump forward without reading the bytes in between.
-    pub fn seeks(&self) -> bool {
+    pub(crate) fn seeks(&self) -> bool {
         matches!(self.0, Kind::Plain(_))
     }
 

@@ -8,7 +8,7 @@ use super::walk::Place;
 
 /// A byte range of a heap dump that can be read separately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Part {
+pub(crate) struct Part {
     /// The position in the dump at which reading of this part begins.
     pub from: Place,
     /// The offset in the heap dump at which this part ends, or `u64::MAX` if it runs to the end of the dump.
@@ -17,7 +17,12 @@ pub struct Part {
 
 /// Divides the dump after `from` into parts of at least `part_bytes`. It reads only record headers, starting at or after
 /// `undivided`. A record whose length cannot be trusted goes into the last part.
-pub fn split(origin: &Origin, from: Place, undivided: Place, part_bytes: u64) -> io::Result<Vec<Part>> {
+pub(crate) fn split(
+    origin: &Origin,
+    from: Place,
+    undivided: Place,
+    part_bytes: u64,
+) -> io::Result<Vec<Part>> {
     let mut parts = Vec::new();
     let Some(size_bytes) = origin.size_bytes().filter(|_| !origin.is_gzip()) else {
         return Ok(vec![Part { from, end: u64::MAX }]);

@@ -3,7 +3,7 @@
 /// The type of a field or of an array's elements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[repr(u8)]
-pub enum FieldType {
+pub(crate) enum FieldType {
     /// A Java reference, as wide as an object id.
     Object = 2,
     /// A Java `boolean`, one byte.
@@ -26,7 +26,7 @@ pub enum FieldType {
 
 impl FieldType {
     /// The field type that a heap dump encodes as `number`, or `None` if the number is unknown.
-    pub fn from_number(number: u8) -> Option<Self> {
+    pub(crate) fn from_number(number: u8) -> Option<Self> {
         Some(match number {
             2 => Self::Object,
             4 => Self::Boolean,
@@ -42,7 +42,7 @@ impl FieldType {
     }
 
     /// The size in bytes of a value of this type.
-    pub fn size_bytes(self, id_bytes: usize) -> usize {
+    pub(crate) fn size_bytes(self, id_bytes: usize) -> usize {
         match self {
             Self::Object => id_bytes,
             Self::Boolean | Self::Byte => 1,
@@ -67,13 +67,11 @@ pub(crate) fn number(bytes: &[u8]) -> u64 {
 
 /// A class dump record of a heap dump. Its tables of fields have been checked to be complete and to use only known types.
 #[derive(Debug, Clone, Copy)]
-pub struct ClassDump<'a> {
+pub(crate) struct ClassDump<'a> {
     /// The id of the class.
     pub id: u64,
     /// The id of the superclass, or 0 if there is none.
-    pub super_id: u64,
-    /// The total size in bytes of the class's instance fields, including inherited ones.
-    pub instance_bytes: u32,
+    pub(crate) super_id: u64,
     pub(crate) id_bytes: usize,
     pub(crate) statics: &'a [u8],
     pub(crate) fields: &'a [u8],
@@ -81,19 +79,19 @@ pub struct ClassDump<'a> {
 
 impl<'a> ClassDump<'a> {
     /// Iterates over the class's static fields.
-    pub fn statics(&self) -> Statics<'a> {
+    pub(crate) fn statics(&self) -> Statics<'a> {
         Statics { rest: self.statics, id_bytes: self.id_bytes }
     }
 
     /// The class's own instance fields, in the order in which an instance has them.
-    pub fn fields(&self) -> Fields<'a> {
+    pub(crate) fn fields(&self) -> Fields<'a> {
         Fields { rest: self.fields, id_bytes: self.id_bytes }
     }
 }
 
 /// An iterator over a class's static fields, each as the symbol id of its name, its type and its value.
 #[derive(Debug, Clone)]
-pub struct Statics<'a> {
+pub(crate) struct Statics<'a> {
     rest: &'a [u8],
     id_bytes: usize,
 }
@@ -113,7 +111,7 @@ impl Iterator for Statics<'_> {
 
 /// An iterator over a class's instance fields, which yields each field's name id and type.
 #[derive(Debug, Clone)]
-pub struct Fields<'a> {
+pub(crate) struct Fields<'a> {
     rest: &'a [u8],
     id_bytes: usize,
 }
@@ -131,7 +129,7 @@ impl Iterator for Fields<'_> {
 
 /// The kind of a GC root, which is why the garbage collector keeps an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Root {
+pub(crate) enum Root {
     /// A GC root whose kind the dump does not give.
     Unknown,
     /// A global reference of native code.
@@ -175,7 +173,7 @@ pub enum Root {
 
 /// Whether a visitor wants to receive an array's content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reading {
+pub(crate) enum Reading {
     /// The array's content is skipped and not passed to the visitor.
     Skip,
     /// The array's content is passed to the visitor in pieces.
@@ -183,7 +181,7 @@ pub enum Reading {
 }
 
 /// Receives a dump's records in file order. The `at` arguments are byte offsets in the dump.
-pub trait Visitor {
+pub(crate) trait Visitor {
     /// Whether the visitor receives the contents of heap dump records. If not, it receives only the other records, such as
     /// symbols and stack traces.
     const HEAP: bool = true;

@@ -27,11 +27,11 @@ const MAX_PROBLEMS: usize = 20;
 
 /// A position in the dump at which reading can begin: at a record, or at a sub-record inside a heap dump record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub(crate) struct Place {
     /// The byte offset in the heap dump.
     pub at: u64,
     /// The end offset of the heap dump record that contains `at`, or `at` itself if it is outside such a record.
-    pub record_end: u64,
+    pub(crate) record_end: u64,
 }
 
 /// Something in a dump that could not be read.
@@ -59,7 +59,7 @@ enum Step {
 
 /// One pass over a dump's records, with the corruption and truncation that it has found.
 #[derive(Debug)]
-pub struct Walk<'a> {
+pub(crate) struct Walk<'a> {
     window: Window<'a>,
     id_bytes: usize,
     /// Bytes of the whole dump, if known.
@@ -67,24 +67,24 @@ pub struct Walk<'a> {
     /// The problems found while reading the heap dump, in file order.
     pub problems: Vec<Problem>,
     /// The number of problems in the heap dump that were found but not stored in `problems`.
-    pub more_problems: u64,
+    pub(crate) more_problems: u64,
     /// Whether the file contained at least one heap dump record.
-    pub dump_seen: bool,
+    pub(crate) dump_seen: bool,
     /// Whether the record that ends a segmented dump was seen.
-    pub end_seen: bool,
+    pub(crate) end_seen: bool,
     /// The start and end of a dump record that continued past its stated length.
-    pub stretched: Option<(u64, u64)>,
+    pub(crate) stretched: Option<(u64, u64)>,
     /// The modulus by which writers truncate the lengths of large records: 4 GiB.
     wrap: u64,
     /// If the dump ends inside a record, the least number of bytes that are missing.
     pub truncated: Option<u64>,
     /// The offset in the dump at which reading ended.
-    pub ended_at: u64,
+    pub(crate) ended_at: u64,
 }
 
 impl<'a> Walk<'a> {
     /// Prepares a pass over the dump `origin`, whose bytes come from `reader`.
-    pub fn new(origin: &Origin, header: &Header, reader: Reader<'a>) -> Self {
+    pub(crate) fn new(origin: &Origin, header: &Header, reader: Reader<'a>) -> Self {
         Self {
             window: Window::new(reader),
             id_bytes: header.id_bytes,
@@ -115,7 +115,7 @@ impl<'a> Walk<'a> {
 
     /// Reads the dump's records from `from` to `end`, which must be an offset between records or the end of the file
     /// (`u64::MAX`).
-    pub fn run<V: Visitor>(&mut self, from: Place, end: u64, visitor: &mut V) -> io::Result<()> {
+    pub(crate) fn run<V: Visitor>(&mut self, from: Place, end: u64, visitor: &mut V) -> io::Result<()> {
         match self.id_bytes {
             4 => self.walk::<V, 4>(from, end, visitor),
             _ => self.walk::<V, 8>(from, end, visitor),
@@ -571,7 +571,6 @@ fn class_dump<V: Visitor, const W: usize>(bytes: &[u8], at: u64, visitor: &mut V
         ClassDump {
             id: id::<W>(bytes, 1).unwrap_or(0),
             super_id: id::<W>(bytes, 5 + W).unwrap_or(0),
-            instance_bytes: four(bytes, 5 + 7 * W).unwrap_or(0),
             id_bytes: W,
             statics: bytes.get(statics.0..statics.1).unwrap_or_default(),
             fields: bytes.get(fields.0..fields.1).unwrap_or_default(),

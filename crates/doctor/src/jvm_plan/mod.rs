@@ -22,7 +22,7 @@ pub use what_if::WhatIf;
 /// The direct memory that a network thread of a TLS listener caches. It transfers 16 KiB of ciphertext at a time.
 const TLS_THREAD_BYTES: u64 = 16 << 10;
 /// The direct memory that each TLS connection keeps once it has been sent file data.
-pub const TLS_CONNECTION_BYTES: u64 = 32 << 10;
+pub(crate) const TLS_CONNECTION_BYTES: u64 = 32 << 10;
 /// The size in bytes of the largest batch that a JVM broker's KRaft thread writes.
 const RAFT_BATCH_BYTES: u64 = 8 << 20;
 
@@ -57,16 +57,16 @@ pub struct JvmTerm {
     /// The size in bytes of the largest read or write that one thread performs.
     pub each_bytes: u64,
     /// Bytes that one thread caches after its largest transfer.
-    pub kept_each_bytes: u64,
+    pub(crate) kept_each_bytes: u64,
     /// The property that gives the number of threads, with its value.
-    pub threads_from: Text,
+    pub(crate) threads_from: Text,
     /// The property that determines the largest transfer, with its value.
     pub size_from: Text,
     /// For a thread pool whose transfers `socket.request.max.bytes` bounds, the lowest useful value of that property. A
     /// lower one saves nothing, or rejects batches that the topics allow.
-    pub least_request_bytes: Option<u64>,
+    pub(crate) least_request_bytes: Option<u64>,
     /// Whether this thread pool's estimate depends on plugin code that is not Kafka's own.
-    pub depends_on_plugin: bool,
+    pub(crate) depends_on_plugin: bool,
 }
 
 impl JvmTerm {
@@ -102,12 +102,12 @@ pub struct JvmPlan {
     /// The limit of direct memory, in bytes.
     pub limit_bytes: u64,
     /// Whether `-XX:MaxDirectMemorySize` sets the direct memory limit. Otherwise the limit equals the maximum heap size.
-    pub limit_is_flag: bool,
+    pub(crate) limit_is_flag: bool,
     /// The estimate for each thread pool, largest first.
     pub terms: Vec<JvmTerm>,
     /// The listeners that use TLS. On them, each connection that is sent file data keeps an additional
     /// [`TLS_CONNECTION_BYTES`] of memory.
-    pub tls_listeners: Vec<String>,
+    pub(crate) tls_listeners: Vec<String>,
 }
 
 impl JvmPlan {
@@ -130,7 +130,7 @@ impl JvmPlan {
     /// plans and `--verify` all use this criterion.
     ///
     /// The caches of the agent's windows need no margin, because the agent frees them before any allocation fails.
-    pub fn has_margin(&self, window_bytes: Option<u64>) -> bool {
+    pub(crate) fn has_margin(&self, window_bytes: Option<u64>) -> bool {
         let is_low =
             u128::from(self.kept_bytes()) * 100 < u128::from(self.limit_bytes) * u128::from(KEPT_PERCENT);
         self.excess_bytes() == 0 && (is_low || window_bytes.is_some())
@@ -144,7 +144,7 @@ impl JvmPlan {
 
     /// The indexes of the thread pools that push the direct memory estimate over the limit. They are the largest pools, as
     /// many as would have to be left out for the rest to fit.
-    pub fn breaking(&self) -> Vec<usize> {
+    pub(crate) fn breaking(&self) -> Vec<usize> {
         let mut rest = self.peak_bytes();
         let mut breaking = Vec::new();
         for (index, term) in self.terms.iter().enumerate() {
@@ -159,7 +159,7 @@ impl JvmPlan {
 
     /// The largest `socket.request.max.bytes` with which the estimate fits in the direct memory limit, if there is a usable
     /// one.
-    pub fn fitting_request_bytes(&self) -> Option<u64> {
+    pub(crate) fn fitting_request_bytes(&self) -> Option<u64> {
         let bounded = |term: &&JvmTerm| term.least_request_bytes.is_some();
         let threads = self.terms.iter().filter(bounded);
         let threads = threads.fold(0u64, |sum, term| sum.saturating_add(term.threads));

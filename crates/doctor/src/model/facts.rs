@@ -59,7 +59,7 @@ pub struct Cited<T> {
     /// The value of the fact.
     pub value: T,
     /// The places in the evidence that show the value.
-    pub proofs: Vec<Proof>,
+    pub(crate) proofs: Vec<Proof>,
 }
 
 /// The origin of the direct memory limit.
@@ -169,7 +169,7 @@ impl<'e> Facts<'e> {
     }
 
     /// The last value of a metric as bytes, from the last file that has it.
-    pub fn metric(&self, metric: Metric, label: &str) -> Option<Cited<u64>> {
+    pub(crate) fn metric(&self, metric: Metric, label: &str) -> Option<Cited<u64>> {
         self.evidence.metrics.iter().rev().find_map(|found| {
             let (value, line) = found.value.get(metric, label)?.last;
             let bytes = as_bytes(value)?;
@@ -195,7 +195,7 @@ impl<'e> Facts<'e> {
     }
 
     /// Cites a failure as evidence.
-    pub fn failure_proof(&self, file: usize, failure: &OutOfMemory) -> Proof {
+    pub(crate) fn failure_proof(&self, file: usize, failure: &OutOfMemory) -> Proof {
         let repeats = &failure.repeats;
         let says = match repeats.count {
             1 => Text::verbatim(failure.message.as_str()),
@@ -213,7 +213,7 @@ impl<'e> Facts<'e> {
     }
 
     /// The evidence that a boolean JVM flag is on, if it is. The output of `VM.flags` outranks the command line.
-    pub fn switched_on(&self, name: &str) -> Option<Proof> {
+    pub(crate) fn switched_on(&self, name: &str) -> Option<Proof> {
         let mut known = false;
         for found in &self.evidence.vm_flags {
             if let Some(line) = found.value.is_on(name) {
@@ -237,7 +237,7 @@ impl<'e> Facts<'e> {
     }
 
     /// The value of the JVM flag `name` as text, unless the flag is missing or its value is empty.
-    pub fn flag_text(&self, name: &str) -> Option<Cited<String>> {
+    pub(crate) fn flag_text(&self, name: &str) -> Option<Cited<String>> {
         let flag = self.evidence.vm_flags.iter().find_map(|found| {
             let flag = found.value.get(name).filter(|flag| !flag.value.is_empty())?;
             Some((found.file, flag.line, flag.value.clone()))
@@ -434,7 +434,7 @@ impl<'e> Facts<'e> {
     }
 
     /// Cites a setting as evidence.
-    pub fn setting_proof(&self, settings: &Found<ServerProperties>, name: &str) -> Proof {
+    pub(crate) fn setting_proof(&self, settings: &Found<ServerProperties>, name: &str) -> Proof {
         let number = settings.value.number(name);
         let value = number.value;
         let says = match number.is_default {
@@ -454,7 +454,7 @@ impl<'e> Facts<'e> {
 
     /// The class histogram row with the most instances of a class, with its file index and the full class name. `class` has
     /// no package, because Kafka's classes move between packages.
-    pub fn most_instances(&self, class: &str) -> Option<(usize, &'e ClassRow, &'e str)> {
+    pub(crate) fn most_instances(&self, class: &str) -> Option<(usize, &'e ClassRow, &'e str)> {
         let end = format!(".{class}");
         let rows = self.evidence.class_histograms.iter().flat_map(|found| {
             let rows = found.value.classes.iter().filter(|(name, _)| name.ends_with(&end));
@@ -491,7 +491,7 @@ impl<'e> Facts<'e> {
 
     /// Returns the most memory that the process can have: the smallest limit of its cgroups, or else the memory available to
     /// the JVM according to its GC log, or else the machine's memory.
-    pub fn memory_at_most(&self) -> Option<Cited<u64>> {
+    pub(crate) fn memory_at_most(&self) -> Option<Cited<u64>> {
         let group = self.kernel(text!("cgroup memory limit", "控制组（cgroup）的上限"), |kernel| {
             kernel.group_limit
         });

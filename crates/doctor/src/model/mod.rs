@@ -18,7 +18,8 @@ pub(crate) mod protocol;
 pub(crate) mod threads;
 
 pub(crate) use facts::proof_json;
-pub use facts::{Cited, Dump, Facts, LimitReason, Proof};
+pub(crate) use facts::{Cited, Proof};
+pub use facts::{Dump, Facts, LimitReason};
 use footprint::Footprint;
 use owner::{Owner, is_broker, is_client};
 pub(crate) use protocol::decode_size;

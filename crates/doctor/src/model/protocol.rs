@@ -4,7 +4,7 @@ use crate::language::{Text, text};
 
 /// Names the other protocol, such as TLS or HTTP, whose first four bytes give `size` when they are read as a Kafka frame
 /// size.
-pub fn decode_size(size: u64) -> Option<Text> {
+pub(crate) fn decode_size(size: u64) -> Option<Text> {
     let bytes = u32::try_from(size).ok()?.to_be_bytes();
     Some(match &bytes {
         // A TLS record starts with its type, major version 3, a minor version, and the high byte of its length.

@@ -15,7 +15,7 @@ mod threads;
 use serde_json::{Value, json};
 
 pub use render::text as verification_text;
-pub use series::Order;
+pub(crate) use series::Order;
 
 use crate::evidence::{Bundle, date_ms};
 use crate::findings::Finding;
@@ -71,7 +71,7 @@ pub struct Check {
     /// The check's stable name, for scripts.
     pub id: &'static str,
     /// The criterion that is checked, in words.
-    pub criterion: Text,
+    pub(crate) criterion: Text,
     /// Whether the evidence meets this check's criterion.
     pub outcome: Outcome,
     /// Whether the verification can pass only if the evidence is enough to judge this check.

@@ -1,7 +1,7 @@
 //! Tests when the doctor recommends the agent, and what it makes of a window that is on.
 
-use weir_doctor::evidence::STATUS_HEADER;
 use weir_doctor::diagnosis::verify;
+use weir_doctor::evidence::STATUS_HEADER;
 use weir_doctor::verify::{Options, Outcome};
 
 use super::{bundle, report};

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use weir_doctor::evidence::{Evidence, FileKind, MemoryKind, Metric, ThreadRole, Bundle};
 use weir_doctor::diagnosis::Diagnosis;
+use weir_doctor::evidence::{Bundle, Evidence, FileKind, MemoryKind, Metric, ThreadRole};
 use weir_doctor::model::{Facts, LimitReason};
 
 const BUFFER_BYTES: u64 = 40 << 20;

@@ -13,8 +13,8 @@ use weir_doctor::account::{Account, Class};
 use weir_doctor::diagnosis::Diagnosis;
 use weir_doctor::evidence::Bundle;
 use weir_doctor::heap::{Books, Heap, Held, Options, Progress};
-use weir_doctor::model::Dump;
 use weir_doctor::hprof::Origin;
+use weir_doctor::model::Dump;
 
 /// The homes of the JDKs at hand, by major version: `JAVA_HOME`, the path's, those that lie where systems put them, and
 /// `WEIR_JDKS`.

@@ -5,10 +5,10 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use serde_json::{Value, json};
+use weir_doctor::DoctorError;
 use weir_doctor::account::{Account, Class, Holds};
 use weir_doctor::heap::{Heap, Held, Options, Progress};
 use weir_doctor::hprof::Origin;
-use weir_doctor::DoctorError;
 
 use super::writer::{
     CACHED, FILE, GARBAGE, IN_FLIGHT, LEAKED, MAPPED, Shape, Value as V, Writer, broker, gzip,
@@ -329,7 +329,6 @@ fn other_formats_are_refused_with_their_name() {
     let mut odd = w.header(2);
     odd[22] = 5;
     assert!(refused(&odd).to_string().contains("the identifier size is 5 bytes"));
-    assert!(!refused(&odd).is_retriable());
     let missing = Origin::open(Path::new("/no/such/file"));
     assert!(missing.unwrap_err().to_string().contains("cannot read /no/such/file"));
 }
