@@ -42,7 +42,7 @@ public final class Meter {
         System.gc();
         heapBytes = Math.max(heapBytes, ManagementFactory.getMemoryPoolMXBeans().stream().filter(it -> it.getCollectionUsage() != null)
             .mapToLong(it -> it.getCollectionUsage().getUsed()).sum());
-        reportedBytes = Math.max(reportedBytes, sum("weir:type=SoftLimit", "UsedBytes"));
+        reportedBytes = Math.max(reportedBytes, sum("weir:type=Agent", "FetchedBytes"));
         sampleNanos += System.nanoTime() - began;
     }
 

@@ -36,7 +36,7 @@ def fill(bootstrap: str, topic: str, first_ms: int) -> None:
 
 
 def run(directory: Path, bootstrap: str, path: str, program: str, jar: Path | None) -> dict[str, int]:
-    limit = [f"-javaagent:{jar.absolute()}", f"-Dweir.memory={LIMIT_BYTES}"] if jar else []
+    limit = [f"-javaagent:{jar.absolute()}=memory={LIMIT_BYTES}"] if jar else []
     properties = {"servers": bootstrap, "group": f"group-{time.monotonic_ns()}", "records": RECORDS, "partitions": PARTITIONS}
     done = subprocess.run([*brokers.DIE_WITH_PARENT, "java", *JVM_OPTIONS, *limit, *(f"-D{name}={value}" for name, value in properties.items()),
                            "-cp", path, program, *TOPICS], cwd=directory, capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False)

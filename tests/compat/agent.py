@@ -1,4 +1,4 @@
-"""Lists what programs can rely on in weir-agent.jar, one fact per line: options, exit codes, status lines, the log line and MBeans."""
+"""Lists what programs can rely on in weir-agent.jar, one fact per line: options, exit codes, status lines, the log line and the MBean."""
 
 import re
 import struct
@@ -42,10 +42,9 @@ def command_facts(pid: int, commands: Iterable[str], where: str, jar: Path) -> I
 
 
 def bean_facts(test):
-    for interface, owner in (("core.AgentMXBean", "core.Bean"), ("consumers.SoftLimitMXBean", "application.consumers.SoftLimit")):
-        name = re.search(r"weir:type=\w+", test.run("javap", "-v", "-p", "-cp", agent.jar(), f"weir.agent.{owner}"))[0]
-        getters = re.findall(r"abstract (.*) (?:get|is)(\w+)\(", test.run("javap", "-cp", agent.jar(), f"weir.agent.{interface}"))
-        yield from (f"agent: {name} has {attribute} of {kind}" for kind, attribute in getters)
+    name = re.search(r"weir:type=\w+", test.run("javap", "-v", "-p", "-cp", agent.jar(), "weir.agent.core.Bean"))[0]
+    getters = re.findall(r"abstract (.*) (?:get|is)(\w+)\(", test.run("javap", "-cp", agent.jar(), "weir.agent.core.AgentMXBean"))
+    yield from (f"agent: {name} has {attribute} of {kind}" for kind, attribute in getters)
 
 
 def limited_facts(broker: brokers.Broker) -> Iterator[str]:
@@ -71,7 +70,7 @@ def application_facts(test: Test, jar: Path, where: str) -> Iterator[str]:
 
 
 def facts(test):
-    options = [*jvm.quick("3.9.2"), agent.flag("window=256KiB,requests=1KiB"), "-Dweir.memory=32MiB"]
+    options = [*jvm.quick("3.9.2"), agent.flag("window=256KiB,requests=1KiB")]
     with brokers.shared("kafka-3.9.2", {}, test.scratch / "kafka", heap="512m", java_options=options) as broker:
         client = wire.Wire(broker.bootstrap)
         equal(client.create_topic("large"), 0, "CreateTopics")

@@ -263,7 +263,7 @@ def test_flink_sql(test, weir_jar):
 
 @pytest.mark.parametrize(("version", "scenario", "limit", "expected"), [
     ("4.4.0", "share", "weir.buffer.memory", "-Dweir.buffer.memory does not apply to org.apache.kafka.clients.consumer.KafkaShareConsumer"),
-    ("3.3.2", "create", "weir.memory", "-Dweir.memory is a soft limit for the consumer c: kafka-clients 3.3.2"),
+    ("3.3.2", "create", "weir.memory", "-Dweir.memory does not apply to the consumer c, so its memory is not bounded without the agent's"),
     ("4.4.0", "late", "unrelated", "-Dweir.memory=8MiB does not apply to the consumers that exist already (1)"),
     pytest.param("4.4.0", "share", "unrelated", None, marks=pytest.mark.full)])
 def test_a_consumer_that_escapes_the_limit_is_reported(test, weir_jar, classes, version, scenario, limit, expected):

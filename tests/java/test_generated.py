@@ -20,10 +20,9 @@ def test_both_limits_keep_the_invariants(test, weir_jar, number):
 
 
 @pytest.mark.seconds(60)
-@pytest.mark.parametrize("setting", ["property", "option"])
 @pytest.mark.parametrize("seed", FIXED_SEEDS)
-def test_both_limits_serve_as_the_stock_consumer(test, weir_jar, seed, setting):
-    compare(test, weir_jar, applications.generate(seed), application_runs.faults, setting == "option")
+def test_both_limits_serve_as_the_stock_consumer(test, weir_jar, seed):
+    compare(test, weir_jar, applications.generate(seed), application_runs.faults)
 
 
 @pytest.mark.seconds(60)
@@ -45,11 +44,11 @@ def test_a_service_whose_heap_has_room_does_not_notice_memory_auto(test, seed):
     test.prove(f"{limited} beside {stock}")
 
 
-def compare(test, weir_jar, application, find_faults, as_option=False):
+def compare(test, weir_jar, application, find_faults):
     client = CLIENTS[application.seed // len(applications.PATTERNS) % len(CLIENTS)]
     print(application, *client)
     with application_runs.deployed(test, application) as bootstrap:
-        runs = {kind: application_runs.run(test, application, bootstrap, jar, *client, as_option)
+        runs = {kind: application_runs.run(test, application, bootstrap, jar, *client)
                 for kind, jar in {"stock": None, "soft": agent.jar(), "hard": weir_jar}.items()}
     figures = "; ".join(f"{kind}: {run}" for kind, run in runs.items())
     faults = [f"{kind}: {fault}" for kind in ("soft", "hard") for fault in find_faults(application, kind, runs[kind], runs["stock"])]

@@ -141,7 +141,7 @@ def test_attach_sets_changes_and_removes_the_limit_of_a_running_producer(test, w
 
 def test_the_kept_records_need_the_guard(test, classes):
     app = Application(test, classes, RECORDS)
-    out, _ = app.run([HEAP, SERIAL, agent.flag(), "-Dweir.memory=24MiB", "-Dstall.ms=1"], app.jars("3.9.2"), "Keeping", "worker", RECORDS, code=3)
+    out, _ = app.run([HEAP, SERIAL, agent.flag("memory=24MiB,hold=off"), "-Dstall.ms=1"], app.jars("3.9.2"), "Keeping", "worker", RECORDS, code=3)
     check("OutOfMemoryError" in out, out)
     test.prove("with a limit on fetches alone, the application runs out of memory")
 

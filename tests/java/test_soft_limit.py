@@ -24,10 +24,10 @@ from weirtest.wire import Wire
 pytestmark = pytest.mark.jvm
 
 SOURCES = [Path(__file__).parent / "soft/SoftChecks.java", Path(__file__).parent / "clients/InChildLoader.java"]
-LIMIT = "-Dweir.memory=32MiB"
-LOG_LINE = "a share of weir.memory=33554432, a soft limit"
-SOFT = "weir: -Dweir.memory is a soft limit for the consumer "
-WARNING = r"WARN .* exceed the soft limit .* set (-Dweir.memory=\d+MiB)"
+LIMIT = "memory=32MiB"
+LOG_LINE = "a share of memory=33554432, a soft limit"
+SOFT = "weir: the option memory is a soft limit for the consumer "
+WARNING = r"WARN .* exceed the soft limit .* set (memory=\d+MiB)"
 # The first bytes from each kind of server, and the advice that a client logs.
 OTHER_PROTOCOLS = {"tls": (bytes([21, 3, 3, 0, 2, 2, 80]), "set security.protocol"),
                    "http": (b"HTTP/1.1 400 Bad Request\r\n", "check bootstrap.servers"), "ssh": (b"SSH-2.0-any\r\n", "check bootstrap.servers")}
@@ -126,7 +126,7 @@ def test_the_limit_is_divided_by_demand(test, classes, release, version, protoco
     client = app.nodes[0].wire()
     equal(client.create_topic("packed"), 0, "the error of CreateTopics")
     equal(client.produce("packed", 0, batches.build([b"a"] * 100 + [bytes(200_000)] * 120, codec="gzip"))[0], 0, "the error of Produce")
-    log, lines = app.run(release, [agent.flag(), LIMIT], app.jars(version), "limited,polls,paused,backlog,minBytes,neighbours",
+    log, lines = app.run(release, [agent.flag(LIMIT)], app.jars(version), "limited,polls,paused,backlog,minBytes,neighbours",
                          *[f"group.protocol={protocol}"] * bool(protocol))
     check(LOG_LINE in log and not re.search(WARNING, log) and not lines, lines, log[-2000:])
 
@@ -136,13 +136,13 @@ def test_memory_that_is_freed_without_a_poll(test, classes, version):
     app = Application(test, classes)
     client, block = app.nodes[0].wire(), batches.build([bytes(10_000)] * 400, codec="snappy", compress=snappy.compress)
     equal([client.create_topic("block"), client.produce("block", 0, block)[0]], [0, 0], "the errors")
-    app.run(17, [agent.flag(), LIMIT], [*app.jars(version), *brokers.INTEROP.glob("kafka-3.9.2/libs/snappy-java-*.jar")], "unsubscribed")
+    app.run(17, [agent.flag(LIMIT)], [*app.jars(version), *brokers.INTEROP.glob("kafka-3.9.2/libs/snappy-java-*.jar")], "unsubscribed")
 
 
 @pytest.mark.full
 @pytest.mark.parametrize("version", ["3.9.2", "4.4.0"])
 def test_the_queues_of_kafka_streams_are_reported(test, classes, version):
-    test.driver("java", *agent.QUICK, agent.flag(), LIMIT, "-cp", brokers.INTEROP / f"kafka-{version}/libs/*",
+    test.driver("java", *agent.QUICK, agent.flag(LIMIT), "-cp", brokers.INTEROP / f"kafka-{version}/libs/*",
                 Path(__file__).parent / "soft/WaitingMerge.java", Application(test, classes).nodes[0].bootstrap, timeout=4 * WAIT)
 
 
@@ -150,8 +150,8 @@ def test_a_limit_that_cannot_hold_names_one_that_does(test, classes):
     app = Application(test, classes)
 
     def advice(limit):
-        return re.findall(WARNING, app.run(17, [agent.flag(), limit], app.jars("3.9.2"), "overflow")[0])
-    [advised] = advice("-Dweir.memory=2MiB")
+        return re.findall(WARNING, app.run(17, [agent.flag(limit)], app.jars("3.9.2"), "overflow")[0])
+    [advised] = advice("memory=2MiB")
     equal(advice(advised), [], f"the warnings with {advised}")
 
 
@@ -186,7 +186,7 @@ def test_with_apache_kafkas_broker(test, classes):
     with brokers.shared("kafka-4.4.0", {}, test.scratch / "broker", heap="512m", java_options=jvm.quick("4.4.0")) as broker:
         app = Application(test, classes, [broker])
         for version in ("2.8.2", "3.9.2", "4.4.0"):
-            app.run(17, [agent.flag(), LIMIT], app.jars(version), "limited,backlog,minBytes,neighbours")
+            app.run(17, [agent.flag(LIMIT)], app.jars(version), "limited,backlog,minBytes,neighbours")
 
 
 @pytest.mark.full
@@ -194,7 +194,7 @@ def test_each_broker_counts(test, classes):
     with Cluster(test) as cluster:
         app = Application(test, classes, list(cluster.brokers.values()))
         for version in ("2.8.2", "4.4.0"):
-            app.run(17, [agent.flag(), LIMIT], app.jars(version), "backlog")
+            app.run(17, [agent.flag(LIMIT)], app.jars(version), "backlog")
 
 
 @pytest.mark.full
@@ -206,32 +206,37 @@ def test_the_backlog_needs_a_limit(test, classes):
 def test_a_relocated_kafka_in_a_loader_that_does_not_see_the_agent(test, classes):
     app = Application(test, classes)
     checks, kafka, *logging = app.jars("3.5.2")
-    app.run(17, [agent.flag(), LIMIT], [relocated_jar(test, [checks, kafka], "app/"), *logging], "limited", parent="platform")
+    app.run(17, [agent.flag(LIMIT)], [relocated_jar(test, [checks, kafka], "app/"), *logging], "limited", parent="platform")
 
 
-@pytest.mark.parametrize(("old", "new", "limit", "expected"), [
-    (b"createFetchRequest", b"createFetchRequesT", LIMIT, "unrecognized class"),
-    full(b"nextInLineFetch", b"nextInLineFetcH", LIMIT, "unrecognized class"),
-    full(b"", b"", "-Dweir.memory=32Mi", "invalid -Dweir.memory=32Mi")], ids=["method", "field", "size"])
-def test_an_unrecognized_release_gets_one_line_and_no_change(test, classes, old, new, limit, expected):
+@pytest.mark.parametrize(("old", "new"), [(b"createFetchRequest", b"createFetchRequesT"), full(b"nextInLineFetch", b"nextInLineFetcH")],
+                         ids=["method", "field"])
+def test_an_unrecognized_release_gets_one_line_and_no_change(test, classes, old, new):
     app, fork = Application(test, classes), test.scratch / "fork.jar"
     with zipfile.ZipFile(JARS / "kafka-clients-3.9.2.jar") as source, zipfile.ZipFile(fork, "w") as target:
         for name in source.namelist():
             if "/consumer/internals/" in name:
                 target.writestr(name, source.read(name).replace(old, new))
-    _, lines = app.run(17, [agent.flag(), limit], [fork, *app.jars("3.9.2")], "unchanged")
-    check(len(lines) == 1 and "consumers: failed, and changes nothing: " + expected in lines[0], lines)
+    _, lines = app.run(17, [agent.flag(LIMIT)], [fork, *app.jars("3.9.2")], "unchanged")
+    check(len(lines) == 1 and "consumers: failed, and changes nothing: unrecognized class" in lines[0], lines)
+
+
+@pytest.mark.parametrize("jar", ["agent", "consumer"])
+def test_the_property_of_the_native_consumer_is_not_ignored_in_silence(test, weir_jar, classes, jar):
+    app, flag = Application(test, classes), agent.flag() if jar == "agent" else f"-javaagent:{weir_jar}"
+    _, lines = app.run(17, [flag, "-Dweir.memory=32MiB"], app.jars("2.8.2"), "unchanged")
+    check(len(lines) == 1 and "-Dweir.memory does not" in lines[0] and "the agent's option memory" in lines[0], lines)
 
 
 def test_attach_limits_a_running_consumer_and_detach_ends_that(test, classes):
     app = Application(test, classes)
-    with subprocess.Popen(app.command(17, [LIMIT], app.jars("3.9.2"), "onDemand", "fetch.max.wait.ms=10"), text=True, stdin=subprocess.PIPE,
+    with subprocess.Popen(app.command(17, [], app.jars("3.9.2"), "onDemand", "fetch.max.wait.ms=10"), text=True, stdin=subprocess.PIPE,
                           stdout=subprocess.PIPE, stderr=(test.scratch / "errors").open("w")) as process:
         def first_poll():
             print(file=process.stdin, flush=True)
             return int(process.stdout.readline())
         alone = int(process.stdout.readline())
-        check("consumers: soft limit of 33554432 bytes" in agent.run("attach", process.pid))
+        check("consumers: soft limit of 33554432 bytes" in agent.run("attach", process.pid, LIMIT))
         check(first_poll() < alone / 8)
         equal(agent.rows(agent.run("status", process.pid), "fetched")[0]["consumers"], "1", "the consumers")
         check("consumers: off" in agent.run("detach", process.pid))
@@ -247,33 +252,33 @@ def test_attach_limits_a_running_consumer_and_detach_ends_that(test, classes):
     full(17, "4.4.0", ["-Dos.name=FreeBSD"], "no native library for FreeBSD")], ids=str)
 def test_the_consumers_jar_falls_back_to_the_soft_limit(test, weir_jar, classes, release, version, options, reason):
     app = Application(test, classes)
-    log, lines = app.run(release, [f"-javaagent:{weir_jar}", LIMIT, *options], app.jars(version), "limited,refused")
+    log, lines = app.run(release, [f"-javaagent:{weir_jar}={LIMIT}", *options], app.jars(version), "limited,refused")
     lines = [it for it in lines if not it.startswith("weir-agent: window: failed, and changes nothing: unrecognized Java 17 on FreeBSD")]
     check(LOG_LINE in log and lines and all(line.startswith(SOFT) and reason in line for line in lines), lines)
 
 
-def test_the_advice_for_musl_and_a_limit_that_the_application_sets(test, weir_jar, classes):
+def test_the_advice_for_musl(test, weir_jar, classes):
     """The build's own jar has an empty library, which no loader accepts. The JVM maps a file with the name of musl's loader."""
     app = Application(test, classes)
     musl = shutil.copy(next(Path("/usr/lib").glob("*/libdl.so.2")), test.scratch / "ld-musl-any.so.1")
-    command = app.command(17, [f"-javaagent:{weir_jar.parent.with_name(weir_jar.name)}", "-Dorg.slf4j.simpleLogger.logFile=System.out"],
-                          app.jars("4.4.0"), "setLate,limited")
+    command = app.command(17, [f"-javaagent:{weir_jar.parent.with_name(weir_jar.name)}={LIMIT}", "-Dorg.slf4j.simpleLogger.logFile=System.out"],
+                          app.jars("4.4.0"), "limited")
     out = test.run(*command, env={"LD_PRELOAD": str(musl)})
     check("is a soft limit: cannot load the native library" in out and "uses musl" in out and "weir.tmpdir" not in out, out[-3000:])
-    test.prove("on musl the warning recommends glibc, and the soft limit starts with the first consumer that needs it")
+    test.prove("on musl the warning recommends glibc, and the soft limit applies")
 
 
 def test_the_advice_for_msk_iam(test, weir_jar, classes):
     app = Application(test, classes)
     login = 'sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required username="a" password="b";'
-    _, lines = app.run(17, [f"-javaagent:{weir_jar}", LIMIT], app.jars("3.9.2"), "refused", "security.protocol=SASL_PLAINTEXT",
+    _, lines = app.run(17, [f"-javaagent:{weir_jar}={LIMIT}"], app.jars("3.9.2"), "refused", "security.protocol=SASL_PLAINTEXT",
                        "sasl.mechanism=AWS_MSK_IAM", login)
     check(len(lines) == 1 and lines[0].startswith(SOFT) and "IAMOAuthBearerLoginCallbackHandler" in lines[0], lines)
 
 
 @pytest.mark.parametrize("first", ["consumer", full("agent")])
 def test_both_jars_apply_the_limit_once(test, weir_jar, classes, first):
-    app, flags = Application(test, classes), [f"-javaagent:{weir_jar}", agent.flag()]
-    log, lines = app.run(17, [*(flags if first == "consumer" else flags[::-1]), LIMIT, "-Dweir.tmpdir=/proc"], app.jars("3.9.2"), "limited",
+    app, flags = Application(test, classes), [f"-javaagent:{weir_jar}={LIMIT}", agent.flag(LIMIT)]
+    log, lines = app.run(17, [*(flags if first == "consumer" else flags[::-1]), "-Dweir.tmpdir=/proc"], app.jars("3.9.2"), "limited",
                          parent="system")
     check(log.count(LOG_LINE) == 1 and len(lines) == 1 and lines[0].startswith(SOFT), lines, log[-2000:])

@@ -31,7 +31,7 @@ class Run:
     records: int
     least_records: int
     received_bytes: int
-    samples: list[list[int]]  # The growth of the live heap and the limit's UsedBytes. An idling application is idle at the last one.
+    samples: list[list[int]]  # The growth of the live heap and the bytes that the limit reports. An idling application is idle at the last one.
     emptied: list[int]  # The same after the consumers have discarded their records.
 
     @property
@@ -44,7 +44,7 @@ class Run:
 
     def __str__(self) -> str:
         return (f"heap {self.heap_bytes // MIB} MiB (finally {self.samples[-1][0] // MIB}, emptied {self.emptied[0] // MIB}), "
-                f"UsedBytes {self.used_bytes // MIB} MiB, {self.records} records in {self.ms} ms, least-served {self.least_records}, "
+                f"reported {self.used_bytes // MIB} MiB, {self.records} records in {self.ms} ms, least-served {self.least_records}, "
                 f"received {self.received_bytes // MIB} MiB")
 
 
@@ -127,12 +127,10 @@ def class_path(test, version: str) -> str:
     return f".:{path}"
 
 
-def run(test, application: Application, bootstrap: str, jar: Path | None, version: str, protocol: str = "classic",
-        as_option: bool = False) -> Run:
-    """`jar` is the agent, or None for the stock consumer. Its limit is -Dweir.memory or, with `as_option`, its option memory."""
+def run(test, application: Application, bootstrap: str, jar: Path | None, version: str, protocol: str = "classic") -> Run:
+    """`jar` is the agent, or None for the stock consumer."""
     path = class_path(test, version)
-    flags = [f"-javaagent:{jar}=memory={LIMIT_BYTES}"] if as_option else [f"-javaagent:{jar}", f"-Dweir.memory={LIMIT_BYTES}"]
-    limit = flags if jar else []
+    limit = [f"-javaagent:{jar}=memory={LIMIT_BYTES}"] * bool(jar)
     out = test.run("java", *agent.QUICK, "-XX:MarkSweepDeadRatio=0", "-Xmx3g", *limit, "-cp", path, "Generated", *str(application).split(),
                    f"bootstrap={bootstrap}", f"topic={TOPIC}", f"protocol={protocol}", f"goal={goal_records(application)}", timeout=4 * WAIT)
     return Run(**json.loads(out))
@@ -193,7 +191,7 @@ def faults(application: Application, kind: str, limited: Run, stock: Run) -> lis
     is_idle = application.pattern == "idling"
     error_bytes = max(max(used - heap, heap - metrics_bytes(limited, stock) - used) for heap, used in limited.samples)
     found = {
-        "UsedBytes is not the live heap": kind == "soft" and error_bytes > LIMIT_BYTES / 4,
+        "FetchedBytes is not the live heap": kind == "soft" and error_bytes > LIMIT_BYTES / 4,
         "a partition starves": limited.least_records < stock.least_records // 2,
         "too many bytes are received": limited.received_bytes > 1.25 * stock.received_bytes,
         "idle consumers hold more than stock ones": is_idle and limited.samples[-1][0] > stock.samples[-1][0] + NOISE_BYTES,

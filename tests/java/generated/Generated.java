@@ -111,20 +111,27 @@ public final class Generated {
         return System.nanoTime() - samplingNanos;
     }
 
-    /** The growth of the live heap, and the UsedBytes of the limit. */
+    /** The growth of the live heap, and the bytes that the limit reports. */
     static List<Long> sample(long baseBytes) throws Exception {
         long startNanos = System.nanoTime();
         STEPS.writeLock().lock();
         long heapBytes = liveHeap() - baseBytes;
-        long usedBytes = 0;
-        for (String type : Arrays.asList("SoftLimit", "Memory")) {
-            for (ObjectName name : ManagementFactory.getPlatformMBeanServer().queryNames(new ObjectName("weir:type=" + type), null)) {
-                usedBytes += (Long) ManagementFactory.getPlatformMBeanServer().getAttribute(name, "UsedBytes");
-            }
-        }
+        long usedBytes = agent("FetchedBytes") + agent("NativeBytes");
         samplingNanos += System.nanoTime() - startNanos;
         STEPS.writeLock().unlock();
         return Arrays.asList(heapBytes, usedBytes);
+    }
+
+    /** An attribute of the agent's MBean, or 0 without the agent. */
+    static long agent(String attribute) throws Exception {
+        if (ManagementFactory.getRuntimeMXBean().getInputArguments().stream().noneMatch(it -> it.startsWith("-javaagent"))) {
+            return 0;
+        }
+        ObjectName name = new ObjectName("weir:type=Agent");
+        while (!ManagementFactory.getPlatformMBeanServer().isRegistered(name)) {
+            Thread.sleep(50);
+        }
+        return (Long) ManagementFactory.getPlatformMBeanServer().getAttribute(name, attribute);
     }
 
     private static long liveHeap() {

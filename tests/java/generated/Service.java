@@ -10,8 +10,6 @@ import java.util.Map;
 import java.util.Random;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.atomic.AtomicLong;
-import javax.management.MBeanServer;
-import javax.management.ObjectName;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.errors.TimeoutException;
@@ -72,7 +70,8 @@ public final class Service {
         System.out.printf("{\"ms\": %d, \"records\": %d, \"polls\": %d, \"withheld_polls\": %d, \"failed_sends\": %d, \"live_bytes\": %d, "
             + "\"held_ms\": %d, \"forced_ms\": %d, \"uptime_ms\": %d}%n", (Generated.now() - startNanos) / 1_000_000,
             Generated.RECORDS.get() - earlierRecords, Generated.POLLS.get() - earlierPolls, Generated.WITHHELD_POLLS.get(),
-            FAILED_SENDS.get(), liveBytes, agent("GuardHeldMs"), agent("ForcedCollectionMs"), ManagementFactory.getRuntimeMXBean().getUptime());
+            FAILED_SENDS.get(), liveBytes, Generated.agent("GuardHeldMs"), Generated.agent("ForcedCollectionMs"),
+            ManagementFactory.getRuntimeMXBean().getUptime());
         Runtime.getRuntime().halt(0);
     }
 
@@ -182,18 +181,5 @@ public final class Service {
                 liveBytes = Math.max(liveBytes, heapBytes + (keptRecords - KEPT.size()) * parsedBytes);
             }
         }
-    }
-
-    /** An attribute of the agent's MBean, or 0 without the agent. */
-    private static long agent(String attribute) throws Exception {
-        if (ManagementFactory.getRuntimeMXBean().getInputArguments().stream().noneMatch(it -> it.startsWith("-javaagent"))) {
-            return 0;
-        }
-        MBeanServer server = ManagementFactory.getPlatformMBeanServer();
-        ObjectName name = new ObjectName("weir:type=Agent");
-        while (!server.isRegistered(name)) {
-            Thread.sleep(50);
-        }
-        return (Long) server.getAttribute(name, attribute);
     }
 }

@@ -131,8 +131,8 @@ public final class SoftChecks {
         }
         readers.forEach(it -> it.poll(0));
         long heap = liveHeap() - base;
-        long used = (Long) bean("UsedBytes");
-        check(heap <= 1.25 * LIMIT && used > 0 && Math.abs(heap - used) <= LIMIT / 4, "the live heap is " + heap + ", and UsedBytes " + used);
+        long used = (Long) bean("FetchedBytes");
+        check(heap <= 1.25 * LIMIT && used > 0 && Math.abs(heap - used) <= LIMIT / 4, "the live heap is " + heap + ", and FetchedBytes " + used);
         for (Reader reader : readers) {
             reader.consumer.resume(reader.consumer.assignment());
             reader.read(PARTITIONS * RECORDS);
@@ -153,9 +153,9 @@ public final class SoftChecks {
     /** The topic "block" has one snappy block of 4 MB. */
     static String unsubscribed() throws Exception {
         Reader reader = new Reader("block", 1, "max.poll.records", "1").read(1);
-        check((Long) bean("UsedBytes") > 4_000_000, "UsedBytes is " + bean("UsedBytes"));
+        check((Long) bean("FetchedBytes") > 4_000_000, "FetchedBytes is " + bean("FetchedBytes"));
         reader.consumer.unsubscribe();
-        while ((Long) bean("UsedBytes") > 100_000) {
+        while ((Long) bean("FetchedBytes") > 100_000) {
             Thread.sleep(100);
         }
         reader.close();
@@ -202,24 +202,19 @@ public final class SoftChecks {
         reader.read(PARTITIONS * RECORDS);
         awaitRelease(Collections.singletonList(reader));
         check(reader.metric("fetch-size-max") > 2 * MIB, "the largest fetch has " + reader.metric("fetch-size-max"));
-        List<Object> attributes = Arrays.asList(bean("Kind"), bean("LimitBytes"), bean("Consumers"));
-        check(attributes.equals(Arrays.asList("soft", LIMIT, 1L)), "the MBean has " + attributes);
+        List<Object> attributes = Arrays.asList(bean("MemoryLimitBytes"), bean("Consumers"));
+        check(attributes.equals(Arrays.asList(LIMIT, 1L)), "the MBean has " + attributes);
         reader.close();
-        check(bean("Consumers").equals(0L) && bean("UsedBytes").equals(0L), "the MBean counts a closed consumer");
-        return "fetches start small and grow, and the MBean shows a soft limit";
+        check(bean("Consumers").equals(0L) && bean("FetchedBytes").equals(0L), "the MBean counts a closed consumer");
+        return "fetches start small and grow, and the MBean shows the limit";
     }
 
     static String unchanged() throws Exception {
         Reader reader = new Reader("backlog", PARTITIONS, "max.poll.records", "10000").read(PARTITIONS * RECORDS);
         check(reader.metric("fetch-size-max") > 14 * MIB, "the largest fetch has " + reader.metric("fetch-size-max"));
-        check(!ManagementFactory.getPlatformMBeanServer().isRegistered(new ObjectName("weir:type=SoftLimit")), "the MBean exists");
+        check(bean("Consumers").equals(0L), "the MBean counts the consumer");
         reader.close();
         return "fetches have Kafka's size";
-    }
-
-    static String setLate() {
-        System.setProperty("weir.memory", "32MiB");
-        return "the application sets the limit";
     }
 
     static String refused() {
@@ -248,14 +243,18 @@ public final class SoftChecks {
 
     /** With group.protocol=consumer, a short poll can return before it looks at its fetches. */
     private static void awaitRelease(List<Reader> idle) throws Exception {
-        for (int round = 0; (Long) bean("UsedBytes") > 4096; round++) {
-            check(round < 6000, "idle consumers hold " + bean("UsedBytes"));
+        for (int round = 0; (Long) bean("FetchedBytes") > 4096; round++) {
+            check(round < 6000, "idle consumers hold " + bean("FetchedBytes"));
             idle.forEach(it -> it.poll(10));
         }
     }
 
     private static Object bean(String attribute) throws Exception {
-        return ManagementFactory.getPlatformMBeanServer().getAttribute(new ObjectName("weir:type=SoftLimit"), attribute);
+        ObjectName name = new ObjectName("weir:type=Agent");
+        while (!ManagementFactory.getPlatformMBeanServer().isRegistered(name)) {
+            Thread.sleep(20);
+        }
+        return ManagementFactory.getPlatformMBeanServer().getAttribute(name, attribute);
     }
 
     private static void check(boolean condition, String message) {

@@ -23,12 +23,15 @@ public final class WaitingMerge {
         var properties = Map.of("bootstrap.servers", args[0], "application.id", "merge", "state.dir", "state", "max.task.idle.ms", "3600000");
         new KafkaStreams(builder.build(), new StreamsConfig(properties)).start();
         unprocessed.await();
+        while (!ManagementFactory.getPlatformMBeanServer().isRegistered(new ObjectName("weir:type=Agent"))) {
+            Thread.sleep(100);
+        }
         for (int samples = 0; samples < STEADY_SAMPLES;) {
             Thread.sleep(100);
-            long usedBytes = (Long) ManagementFactory.getPlatformMBeanServer().getAttribute(new ObjectName("weir:type=SoftLimit"), "UsedBytes");
+            long usedBytes = (Long) ManagementFactory.getPlatformMBeanServer().getAttribute(new ObjectName("weir:type=Agent"), "FetchedBytes");
             samples = Math.abs(usedBytes - QUEUED_BYTES) < QUEUED_BYTES / 50 ? samples + 1 : 0;
         }
-        System.out.println("proved: UsedBytes has the records that wait in a task of Kafka Streams");
+        System.out.println("proved: FetchedBytes has the records that wait in a task of Kafka Streams");
         Runtime.getRuntime().halt(0);
     }
 }

@@ -6,8 +6,12 @@ import java.util.function.LongSupplier;
 public class MemoryProbe {
     /** A ConsumerRecord, its headers and the headers of its arrays. */
     public static final int RECORD_OVERHEAD_BYTES = 160;
+    /** The system property that limits the native consumers while the option memory is off. */
+    public static final String NATIVE_LIMIT = "weir.memory";
 
     public static volatile MemoryProbe active = new MemoryProbe();
+    /** Whether weir-consumer.jar replaces Kafka's consumers, and reports those that it cannot replace. */
+    public static volatile boolean replacesConsumers;
     /** The option memory, or 0. The native consumers take their limit from it. */
     public static volatile long limitBytes;
     /** What the native consumers use. */

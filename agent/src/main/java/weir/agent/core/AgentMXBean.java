@@ -34,6 +34,9 @@ public interface AgentMXBean {
     /** What Kafka's own consumers hold in the heap. */
     long getFetchedBytes();
 
+    /** Kafka's own consumers that have fetched under the limit, and have been neither closed nor collected. */
+    long getConsumers();
+
     /** What the native consumers of weir-consumer.jar hold. */
     long getNativeBytes();
 

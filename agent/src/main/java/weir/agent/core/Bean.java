@@ -103,6 +103,11 @@ final class Bean implements AgentMXBean {
     }
 
     @Override
+    public long getConsumers() {
+        return consumers.consumerCount();
+    }
+
+    @Override
     public long getNativeBytes() {
         return MemoryPart.nativeBytes();
     }

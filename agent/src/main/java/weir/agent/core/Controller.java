@@ -63,7 +63,7 @@ public final class Controller implements Consumer<String> {
 
     /**
      * Takes "detach" or options. An attach without options keeps those of a running agent. Every attach starts the failed parts again,
-     * frees cached buffers, and reads -Dweir.memory again.
+     * and frees cached buffers.
      */
     @Override
     public synchronized void accept(String text) {

@@ -65,15 +65,13 @@ public final class Consumers {
             String message = "buffer.memory is set, but weir's consumer cannot be used: " + reason;
             throw new KafkaException(Settings.CONSTRUCTION_FAILED, new ConfigException(message));
         }
-        // The application may have set the property after the JVM's startup.
-        SoftFallback.start();
         boolean isSoft = SoftFallback.isOn();
         String setting = SoftFallback.setting();
         if (setting != null) {
             // The application's logging may hide a warning.
             String consumer = "the consumer " + config.getString("client.id");
             System.err.println("weir: " + setting + (isSoft ? " is a soft limit for " + consumer + ": "
-                : " does not apply to " + consumer + ", so its memory is not bounded: ") + reason);
+                : " does not apply to " + consumer + ", so its memory is not bounded without the agent's option memory: ") + reason);
         }
         String limit = isSoft ? "for which " + setting + " is a soft limit" : "whose memory is not bounded";
         new Log(config).warn("Using Kafka's own consumer, " + limit + ": " + reason, null);

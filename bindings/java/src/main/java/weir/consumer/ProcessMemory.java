@@ -17,9 +17,9 @@ final class ProcessMemory {
     /** Applies the agent's option memory or else -Dweir.memory, and sets how much the consumer may buffer and prefetch. */
     static void configure(ConsumerConfig config, Settings settings, Log log) {
         long optionBytes = MemoryProbe.limitBytes;
-        String size = optionBytes > 0 ? Long.toString(optionBytes) : System.getProperty(Memory.PROPERTY);
+        String size = optionBytes > 0 ? Long.toString(optionBytes) : System.getProperty(MemoryProbe.NATIVE_LIMIT);
         if (!Memory.PROCESS.apply(size)) {
-            throw new ConfigException(Memory.PROPERTY, size, "it must be a size of at least 2 MiB, such as 32MiB");
+            throw new ConfigException(MemoryProbe.NATIVE_LIMIT, size, "it must be a size of at least 2 MiB, such as 32MiB");
         }
         try {
             Memory.PROCESS.register();

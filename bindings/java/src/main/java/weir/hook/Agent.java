@@ -5,6 +5,7 @@ import java.lang.instrument.ClassFileTransformer;
 import java.lang.instrument.Instrumentation;
 import java.security.ProtectionDomain;
 import java.util.Set;
+import weir.agent.MemoryProbe;
 
 /** The entry point of {@code -javaagent}: starts weir's agent, and makes every copy of KafkaConsumer call the {@link Hook}. */
 public final class Agent implements ClassFileTransformer {
@@ -18,7 +19,8 @@ public final class Agent implements ClassFileTransformer {
     public static void premain(String arguments, Instrumentation instrumentation) {
         try {
             instrumentation.addTransformer(new Agent());
-            SoftFallback.install(arguments, instrumentation);
+            MemoryProbe.replacesConsumers = true;
+            weir.agent.Agent.premain(arguments, instrumentation);
         } catch (Throwable e) {
             // An exception from premain would abort the JVM.
             System.err.println("weir: the agent has not started: " + e);

@@ -10,7 +10,6 @@ import weir.agent.core.Options;
 
 /** What the consumers of all class loaders share: the memory limit of the process, and the thread that frees unreachable ones. */
 public final class Memory implements MemoryMXBean {
-    public static final String PROPERTY = "weir.memory";
     public static final Memory PROCESS = new Memory();
     public static final Cleaner CLEANER = Cleaner.create();
 

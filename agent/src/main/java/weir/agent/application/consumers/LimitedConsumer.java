@@ -9,7 +9,6 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.locks.LockSupport;
-import java.util.function.Supplier;
 import weir.agent.MemoryProbe;
 import weir.agent.core.Clock;
 import weir.agent.core.Members;
@@ -28,7 +27,6 @@ final class LimitedConsumer {
     private static final long HELD_ROUND_MS = 20;
 
     private final Shares shares;
-    private final Supplier<String> setting;
     private final Account account;
     private final WeakReference<Object> owner;
     private final Request.Settings settings;
@@ -55,9 +53,8 @@ final class LimitedConsumer {
     /** It tells whether the application still has the last poll. */
     private volatile WeakReference<Object> lastRecord = new WeakReference<>(null);
 
-    LimitedConsumer(Shares shares, Supplier<String> setting, Object fetcher) throws ReflectiveOperationException {
+    LimitedConsumer(Shares shares, Object fetcher) throws ReflectiveOperationException {
         this.shares = shares;
-        this.setting = setting;
         owner = new WeakReference<>(fetcher);
         settings = Fetchers.settings(fetcher);
         endOffsetName = Fetchers.endOffsetName(fetcher);
@@ -285,7 +282,7 @@ final class LimitedConsumer {
         pollRecords = 0;
         if (adviceMib > 0) {
             Fetchers.log(fetcher, "warn", "The consumers exceed the soft limit of weir's agent, because each consumer and each paused "
-                + "partition needs whole batches; set " + setting.get() + "=" + adviceMib + "MiB, or produce smaller batches");
+                + "partition needs whole batches; set memory=" + adviceMib + "MiB, or produce smaller batches");
         }
     }
 }

@@ -7,13 +7,11 @@ import java.util.concurrent.atomic.AtomicReference;
 import weir.agent.application.ClientPart;
 import weir.agent.application.memory.Limit;
 import weir.agent.core.Options;
-import weir.agent.core.Text;
 import weir.agent.hook.Feature;
 
-/** Sets, changes and removes the soft limit of Kafka's own consumers. The option memory takes precedence over -Dweir.memory. */
+/** Sets, changes and removes the soft limit of Kafka's own consumers. */
 public final class SoftLimitPart extends ClientPart {
-    private static final String LIMIT = "weir.memory";
-    /** It is set while the limit applies. The doctor reads it, and so does the own copy of this part in an older weir-consumer.jar. */
+    /** It is set while the limit applies. The doctor and weir-consumer.jar read it. */
     public static final String APPLIED = "weir.memory.soft.bytes";
     private static final String SHARE_CONSUMER = ".clients.consumer.internals.ShareConsumerImpl";
 
@@ -27,10 +25,14 @@ public final class SoftLimitPart extends ClientPart {
         this.shared = shared;
     }
 
-    /** As {@link SoftLimitMXBean#getUsedBytes}. */
     public long usedBytes() {
         SoftLimit active = limit.get();
-        return active == null ? 0 : active.getUsedBytes();
+        return active == null ? 0 : active.usedBytes();
+    }
+
+    public int consumerCount() {
+        SoftLimit active = limit.get();
+        return active == null ? 0 : active.consumerCount();
     }
 
     /** The fetches and the last polls that are in the heap. It does not call Kafka, so any thread may ask. */
@@ -41,22 +43,14 @@ public final class SoftLimitPart extends ClientPart {
 
     @Override
     protected boolean isWanted(Options options) {
-        return shared.bytes() > 0 || System.getProperty(LIMIT) != null;
+        return shared.bytes() > 0;
     }
 
     @Override
     protected void start(Options options) throws Exception {
-        String size = shared.bytes() > 0 ? null : System.getProperty(LIMIT);
-        long propertyBytes = size == null ? 0 : Options.parseSize(size);
-        if (size != null && propertyBytes < Options.MIN_MEMORY_BYTES) {
-            throw new UnsupportedOperationException("invalid -D" + LIMIT + "=" + Text.escape(size) + ": use at least 2MiB, such as 32MiB");
-        }
-        if (limit.get() == null && System.getProperty(APPLIED) != null) {
-            return;
-        }
         limit.compareAndSet(null, new SoftLimit(shared));
-        limit.get().setPropertyBytes(propertyBytes);
-        System.setProperty(APPLIED, Long.toString(Math.max(shared.bytes(), propertyBytes)));
+        limit.get().rebalance();
+        System.setProperty(APPLIED, Long.toString(shared.bytes()));
         patcher.install();
         boundary.open(limit.get());
     }
@@ -70,16 +64,13 @@ public final class SoftLimitPart extends ClientPart {
             if (ended != null) {
                 System.clearProperty(APPLIED);
                 shared.claimForFetches(0, 0);
-                ended.unregisterBean();
             }
         }
     }
 
     @Override
     protected String workingState() {
-        SoftLimit active = limit.get();
-        return "soft limit of "
-            + (active == null ? System.getProperty(APPLIED) + " bytes, applied by weir-consumer.jar" : active.getLimitBytes() + " bytes");
+        return "soft limit of " + shared.bytes() + " bytes";
     }
 
     @Override
@@ -87,7 +78,7 @@ public final class SoftLimitPart extends ClientPart {
         SoftLimit active = limit.get();
         if (active != null) {
             active.tick();
-            System.setProperty(APPLIED, Long.toString(active.getLimitBytes()));
+            System.setProperty(APPLIED, Long.toString(shared.bytes()));
         }
     }
 
@@ -95,7 +86,7 @@ public final class SoftLimitPart extends ClientPart {
     protected void describe(List<String> lines) {
         SoftLimit active = limit.get();
         if (active != null) {
-            lines.add("  fetched bytes=" + active.getUsedBytes() + " consumers=" + active.getConsumers());
+            lines.add("  fetched bytes=" + active.usedBytes() + " consumers=" + active.consumerCount());
             if (Arrays.stream(jvm.getAllLoadedClasses()).anyMatch(type -> type.getName().endsWith(SHARE_CONSUMER))) {
                 lines.add("  not limited: share consumers");
             }

@@ -6,6 +6,7 @@ import java.util.function.LongSupplier;
 import weir.agent.MemoryProbe;
 import weir.agent.core.Options;
 import weir.agent.core.Part;
+import weir.agent.core.Text;
 
 /** Sets the {@link Limit} of an application. It starts before the parts that apply the limit. */
 public final class MemoryPart extends Part {
@@ -30,11 +31,15 @@ public final class MemoryPart extends Part {
 
     @Override
     protected boolean isWanted(Options options) {
-        return options.memoryBytes() > 0;
+        return options.memoryBytes() > 0 || System.getProperty(MemoryProbe.NATIVE_LIMIT) != null && !MemoryProbe.replacesConsumers;
     }
 
     @Override
     protected void start(Options options) {
+        if (options.memoryBytes() == 0) {
+            throw new UnsupportedOperationException("-D" + MemoryProbe.NATIVE_LIMIT + " does not limit Kafka's own consumers; use the "
+                + "agent's option memory=" + Text.escape(System.getProperty(MemoryProbe.NATIVE_LIMIT)));
+        }
         this.options = options;
         // A broker's own clients, such as those for the metadata of remote segments, must not wait because requests fill its heap.
         boolean isApplication = !isBroker.getAsBoolean();
