@@ -3,15 +3,11 @@ package weir.agent.broker;
 import java.util.List;
 import weir.agent.broker.pool.Budget;
 import weir.agent.core.Options;
-import weir.agent.core.Part;
 
 /** Sets, changes and removes the limit on a broker's large heap buffers. */
-public final class HeapPart extends Part {
-    private final SharedTraffic traffic;
-
+public final class HeapPart extends TrafficPart {
     public HeapPart(SharedTraffic traffic) {
-        super("heap");
-        this.traffic = traffic;
+        super("heap", traffic);
     }
 
     public Budget budget() {
@@ -45,11 +41,6 @@ public final class HeapPart extends Part {
     }
 
     @Override
-    protected void check() throws Exception {
-        traffic.check();
-    }
-
-    @Override
     protected void tick() throws ReflectiveOperationException {
         traffic.tick(this);
         budget().tick(traffic.broker::warn);
@@ -57,8 +48,8 @@ public final class HeapPart extends Part {
 
     @Override
     protected void describe(List<String> lines) {
+        super.describe(lines);
         if (isOn()) {
-            traffic.broker.describe(lines);
             long maxHeapBytes = Runtime.getRuntime().maxMemory();
             if (budget().limitBytes() > maxHeapBytes / 2) {
                 lines.add("  the two pools together exceed this JVM's heap of " + maxHeapBytes + " bytes: use memory=auto");

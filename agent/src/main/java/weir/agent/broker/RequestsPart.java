@@ -3,15 +3,11 @@ package weir.agent.broker;
 import java.util.List;
 import weir.agent.broker.senders.Table;
 import weir.agent.core.Options;
-import weir.agent.core.Part;
 
 /** Turns the table of large requests on and off, and writes its log line. */
-public final class RequestsPart extends Part {
-    private final SharedTraffic traffic;
-
+public final class RequestsPart extends TrafficPart {
     public RequestsPart(SharedTraffic traffic) {
-        super("requests");
-        this.traffic = traffic;
+        super("requests", traffic);
     }
 
     public List<String> rows() {
@@ -47,11 +43,6 @@ public final class RequestsPart extends Part {
     }
 
     @Override
-    protected void check() throws Exception {
-        traffic.check();
-    }
-
-    @Override
     protected void tick() throws ReflectiveOperationException {
         traffic.tick(this);
         traffic.broker.warn(table().takeLogLine(System.nanoTime()));
@@ -59,9 +50,7 @@ public final class RequestsPart extends Part {
 
     @Override
     protected void describe(List<String> lines) {
-        if (isOn()) {
-            traffic.broker.describe(lines);
-        }
+        super.describe(lines);
         rows().forEach(row -> lines.add("  request " + row));
     }
 }

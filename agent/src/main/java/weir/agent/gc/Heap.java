@@ -19,7 +19,8 @@ public final class Heap {
     private final List<GarbageCollectorMXBean> collectors = new ArrayList<>(ManagementFactory.getGarbageCollectorMXBeans());
     private final List<MemoryPoolMXBean> pools = new ArrayList<>(ManagementFactory.getMemoryPoolMXBeans());
     private final long[] counts;
-    private boolean isExplicitFull = true;
+    /** Null until the first forced collection. */
+    private Boolean isExplicitFull;
 
     public Heap() {
         // These count pauses within a concurrent cycle, which leave the young garbage in place.
@@ -73,7 +74,7 @@ public final class Heap {
     /** Returns whether a collection has run that leaves no garbage. Flags can disable System.gc, or make it concurrent. */
     public boolean collectFully() {
         // A concurrent cycle can take many times as long as a full collection, and its time would be lost for the budget.
-        isExplicitFull = isExplicitFull && !Collector.option("ExplicitGCInvokesConcurrent").equals("true");
+        isExplicitFull = isExplicitFull != null ? isExplicitFull : !Collector.option("ExplicitGCInvokesConcurrent").equals("true");
         if (isExplicitFull) {
             long before = fullCount();
             System.gc();
