@@ -367,7 +367,7 @@ public final class Checks {
     }
 
     static String limits() {
-        try (Consumer<String, String> consumer = open("buffer.memory", 2 << 20, "max.poll.bytes", 1)) {
+        try (Consumer<String, String> consumer = open("buffer.memory", 2 << 20, "max.poll.bytes", "1B")) {
             consumer.assign(List.of(first));
             for (long offset = 0; offset < 10; offset++) {
                 equal(read(consumer, 1).size(), 1);

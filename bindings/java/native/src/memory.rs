@@ -41,17 +41,6 @@ fn text(env: EnvUnowned<'_>, bytes: &JByteArray<'_>) -> Option<String> {
     calls::enter(env, |env| String::from_utf8(env.convert_byte_array(bytes).ok()?).ok())
 }
 
-/// Parses a size such as `32MiB` into bytes. Returns -1 if it is invalid.
-#[expect(unsafe_code, reason = "the JVM finds it by this name")]
-#[unsafe(no_mangle)]
-extern "system" fn Java_weir_jni_Native_parseSize(
-    env: EnvUnowned<'_>,
-    _: JClass<'_>,
-    size: JByteArray<'_>,
-) -> jlong {
-    text(env, &size).and_then(|size| parse_size(&size)).map_or(-1, |bytes| bytes as jlong)
-}
-
 /// Sets the memory limit for consumers that are created later, and returns whether the size is valid.
 #[expect(unsafe_code, reason = "the JVM finds it by this name")]
 #[unsafe(no_mangle)]

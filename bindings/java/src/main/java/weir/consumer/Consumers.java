@@ -7,6 +7,7 @@ import org.apache.kafka.clients.consumer.ConsumerConfig;
 import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.config.ConfigException;
 import org.apache.kafka.common.serialization.Deserializer;
+import weir.agent.core.Options;
 import weir.hook.Jdk;
 import weir.hook.SoftFallback;
 import weir.jni.Native;
@@ -77,7 +78,8 @@ public final class Consumers {
         new Log(config).warn("Using Kafka's own consumer, " + limit + ": " + reason, null);
     }
 
-    private static boolean demandsHardLimit(ConsumerConfig config) {
+    /** Whether a buffer.memory is set that is meant for this consumer. */
+    static boolean demandsHardLimit(ConsumerConfig config) {
         return config.originals().get(Settings.BUFFER_MEMORY) != null && !isForProducer(config)
             || System.getProperty("weir." + Settings.BUFFER_MEMORY) != null;
     }
@@ -89,8 +91,8 @@ public final class Consumers {
         if (size == null) {
             return false;
         }
-        String text = size.toString().trim();
+        long bytes = Options.parseSize(size.toString().trim());
         return given.containsKey("key.serializer") || given.containsKey("value.serializer")
-            || text.matches("\\d{1,7}") && Integer.parseInt(text) < Settings.MIN_BUFFER_BYTES;
+            || bytes >= 0 && bytes < Settings.MIN_BUFFER_BYTES;
     }
 }

@@ -7,6 +7,7 @@ import org.apache.kafka.common.config.ConfigException;
 import org.apache.kafka.common.metrics.Measurable;
 import org.apache.kafka.common.metrics.Metrics;
 import weir.agent.MemoryProbe;
+import weir.agent.core.Options;
 import weir.jni.Memory;
 
 /** Decides which memory limits apply to a consumer, and shows that of the process in its metrics and its log. */
@@ -27,7 +28,7 @@ final class ProcessMemory {
             log.warn("Cannot register the MBean of the memory limit", e);
         }
         Object own = config.originals().get(Settings.BUFFER_MEMORY);
-        long ownBytes = own == null ? -1 : Memory.parseSize(own.toString());
+        long ownBytes = own == null ? -1 : Options.parseSize(own.toString().trim());
         if (ownBytes >= 0 && ownBytes < Settings.MIN_BUFFER_BYTES) {
             log.warn("Ignoring buffer.memory=" + own + " as a producer's property, because a consumer needs at least 1 MiB", null);
             settings.properties.remove(Settings.BUFFER_MEMORY);

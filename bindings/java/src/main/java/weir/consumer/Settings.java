@@ -13,6 +13,7 @@ import org.apache.kafka.common.config.ConfigException;
 import org.apache.kafka.common.config.types.Password;
 import org.apache.kafka.common.errors.InvalidConfigurationException;
 import org.apache.kafka.common.errors.InvalidGroupIdException;
+import weir.agent.core.Options;
 
 /** Translates a ConsumerConfig, with the defaults of the application's release of Kafka. */
 final class Settings {
@@ -126,13 +127,12 @@ final class Settings {
     private static int pollBytes(ConsumerConfig config) {
         String text = own(config, MAX_POLL_BYTES);
         if (text == null) {
-            boolean isBounded = own(config, BUFFER_MEMORY) != null && !Consumers.isForProducer(config);
             long heapShare = Math.min(Runtime.getRuntime().maxMemory() / POLLS_PER_HEAP, MOST_POLL_BYTES);
-            return isBounded ? SMALL_POLL_BYTES : (int) Math.max(SMALL_POLL_BYTES, heapShare);
+            return Consumers.demandsHardLimit(config) ? SMALL_POLL_BYTES : (int) Math.max(SMALL_POLL_BYTES, heapShare);
         }
-        long bytes = text.trim().matches("\\d{1,10}") ? Long.parseLong(text.trim()) : 0;
+        long bytes = Options.parseSize(text.trim());
         if (bytes < 1 || bytes > MOST_POLL_BYTES) {
-            throw new ConfigException(MAX_POLL_BYTES, text, "it must be a number of bytes from 1 to " + MOST_POLL_BYTES);
+            throw new ConfigException(MAX_POLL_BYTES, text, "it must be a size from 1 byte to 1 GiB, such as 4MiB");
         }
         return (int) bytes;
     }

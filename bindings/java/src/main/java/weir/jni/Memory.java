@@ -19,11 +19,6 @@ public final class Memory implements MemoryMXBean {
     private Memory() {
     }
 
-    /** The bytes of a size such as 32MiB, or -1. */
-    public static long parseSize(String text) {
-        return Native.parseSize(text.getBytes(StandardCharsets.UTF_8));
-    }
-
     /** Makes {@code size}, which may be null, the limit of the consumers that are created from now on. Returns false if it is invalid. */
     public synchronized boolean apply(String size) {
         if (size != null && !size.equals(applied)) {

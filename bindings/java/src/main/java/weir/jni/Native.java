@@ -72,9 +72,6 @@ public final class Native {
     /** Releases the current round of the last poll, and returns its next one as {@link #poll} returns the first. */
     public static native byte[] nextRound(long consumer, byte[] buffer, int maxBytes);
 
-    /** The bytes of a size in UTF-8, or -1. */
-    static native long parseSize(byte[] size);
-
     /** Sets the memory limit of later consumers, and returns whether it is valid. */
     static native boolean limitMemory(byte[] size);
 
