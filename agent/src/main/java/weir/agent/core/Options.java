@@ -12,7 +12,7 @@ public final class Options {
     public static final int MIN_WINDOW_BYTES = 64 << 10;
     public static final long MIN_MEMORY_BYTES = 2 << 20;
     private static final long MAX_LIMIT_BYTES = 1L << 40;
-    private static final Pattern SIZE = Pattern.compile("\\+?([0-9]{1,18})\\s*(?:b|([kmgt])(ib|b)?)?");
+    private static final Pattern SIZE = Pattern.compile("(?i)\\+?0*([0-9]{1,19})\\p{IsWhite_Space}*(?:b|([kmgt])(ib|b)?)?");
     private static final Pattern DURATION = Pattern.compile("([0-9]{1,6})([smh])");
     private boolean setsWindow;
     private int windowBytes = 1 << 20;
@@ -101,16 +101,19 @@ public final class Options {
         return holdMs;
     }
 
-    /** The bytes of a size, or -1. 32MiB and the JVM's 32m are powers of 1,024, and 32MB is a power of 1,000. */
+    /**
+     * The bytes of a size, or -1. 32MiB and the JVM's 32m are powers of 1,024, and 32MB is a power of 1,000. The Rust function
+     * weir_budget::parse_size has the same syntax.
+     */
     public static long parseSize(String text) {
-        Matcher size = SIZE.matcher(text.toLowerCase(Locale.ROOT));
+        Matcher size = SIZE.matcher(text);
         if (!size.matches()) {
             return -1;
         }
-        int power = size.group(2) == null ? 0 : 1 + "kmgt".indexOf(size.group(2));
-        long unitBytes = (long) Math.pow("b".equals(size.group(3)) ? 1000 : 1024, power);
-        long number = Long.parseLong(size.group(1));
-        return number <= Long.MAX_VALUE / unitBytes ? number * unitBytes : -1;
+        int power = size.group(2) == null ? 0 : 1 + "kmgt".indexOf(size.group(2).toLowerCase(Locale.ROOT));
+        long unitBytes = (long) Math.pow("b".equalsIgnoreCase(size.group(3)) ? 1000 : 1024, power);
+        long number = Long.parseUnsignedLong(size.group(1));
+        return number >= 0 && number <= Long.MAX_VALUE / unitBytes ? number * unitBytes : -1;
     }
 
     private static long autoBytes() {

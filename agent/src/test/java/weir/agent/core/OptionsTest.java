@@ -1,8 +1,10 @@
 package weir.agent.core;
 
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import java.math.BigInteger;
+import java.util.Arrays;
 import java.util.Random;
 import org.junit.jupiter.api.Test;
 import weir.agent.Seed;
@@ -40,6 +42,18 @@ final class OptionsTest {
         for (String text : new String[] {"hold", "hold=", "hold=10", "hold=0s", "hold=-1s", "hold=1.5m", "hold=5MiB", "hold=9999999h"}) {
             String message = assertThrows(IllegalArgumentException.class, () -> new Options(text)).getMessage();
             assert message.contains("'" + text + "'") : message;
+        }
+    }
+
+    /** These are the cases of weir_budget::parse_size. */
+    @Test
+    void sizesHaveTheSyntaxOfTheBroker() {
+        String[] texts = {"0", "+7", "7B", "7 ", "2kB", "1 gb", "1\u00a0G", "5mib", "1t", "000000000000000000003k", "9223372036854775807"};
+        long[] bytes = {0, 7, 7, 7, 2000, 1_000_000_000, 1L << 30, 5 * MIB, 1L << 40, 3 << 10, Long.MAX_VALUE};
+        assertArrayEquals(bytes, Arrays.stream(texts).mapToLong(Options::parseSize).toArray());
+        for (String text : new String[] {"", "MiB", " 1", "64Mi", "64BB", "1PB", "1.5G", "-1", "1_000", "1M1", "1\u212a", "9223372036854775808",
+            "9000000000TiB"}) {
+            assert Options.parseSize(text) == -1 : text;
         }
     }
 
