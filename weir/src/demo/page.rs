@@ -1,8 +1,6 @@
 //! Renders the demo's report as a self-contained HTML page with a table and a chart, in a light and a dark theme.
 
-use std::fmt::Write;
-
-use weir_doctor::report::escape_html;
+use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use super::report::{Report, size};
 
@@ -34,85 +32,57 @@ fn downsampled(samples: &[(f64, u64)]) -> impl Iterator<Item = (f64, u64)> {
     samples.chunks(each).filter_map(|part| part.iter().copied().max_by_key(|(_, bytes)| *bytes))
 }
 
-fn chart(report: &Report) -> String {
+fn chart(report: &Report) -> Markup {
     let limit = report.limit().max(1);
     let top = limit.max(report.peak()) as f64 * 1.08;
     let end = report.memory.last().map_or(1.0, |(at, _)| at.max(0.001));
     let x = |at: f64| at / end * WIDTH;
     let y = |bytes: f64| HEIGHT - bytes / top * HEIGHT;
-    let mut line = String::new();
-    for (index, (at, bytes)) in downsampled(&report.memory).enumerate() {
-        let command = if index == 0 { 'M' } else { 'L' };
-        _ = write!(line, "{command}{:.1} {:.1}", x(at), y(bytes as f64));
+    let points =
+        downsampled(&report.memory).map(|(at, bytes)| format!("{:.1} {:.1}", x(at), y(bytes as f64)));
+    let line = Vec::from_iter(points).join("L");
+    let (began, ended, crest) = (x(report.phases.0), x(report.phases.1), y(limit as f64));
+    let rounded = |value: f64| format!("{value:.1}");
+    html! {
+        svg viewBox={ "-70 -14 " (WIDTH + 80.0) " " (HEIGHT + 44.0) } role="img" aria-label="Anonymous memory against the budget" {
+            rect x=(rounded(began)) y="0" width=(rounded(ended - began)) height=(HEIGHT) fill="var(--phase)" {}
+            @for bytes in (0..=4).map(|quarter| limit / 4 * quarter) {
+                path d={ "M0 " (rounded(y(bytes as f64))) "H" (WIDTH) } stroke="var(--line)" {}
+                text x="-8" y=(rounded(y(bytes as f64) + 4.0)) text-anchor="end" { (size(bytes)) }
+            }
+            @if let Some((first, _)) = report.memory.first() {
+                path d=(format!("M{line}L{WIDTH} {HEIGHT}L{:.1} {HEIGHT}Z", x(*first))) fill="var(--fill)" {}
+                path d={ "M" (line) } fill="none" stroke="var(--water)" stroke-width="2" {}
+            }
+            path d={ "M0 " (rounded(crest)) "H" (WIDTH) } stroke="var(--crest)" stroke-width="2" stroke-dasharray="8 6" {}
+            text x="6" y=(rounded(crest - 5.0)) style="fill:var(--crest)" { "memory.budget.bytes" }
+            @for (at, phase) in [(0.0, "idle"), (began, "attack"), (ended, "after")] {
+                text x=(rounded(at + 4.0)) y=(HEIGHT + 18.0) { (phase) }
+            }
+            text x=(WIDTH) y=(HEIGHT + 18.0) text-anchor="end" { (format!("{end:.0} s")) }
+        }
     }
-    let (began, ended) = report.phases;
-    let mut svg = format!(
-        "<svg viewBox=\"-70 -14 {} {}\" role=\"img\" aria-label=\"Anonymous memory against the budget\">",
-        WIDTH + 80.0,
-        HEIGHT + 44.0
-    );
-    _ = write!(
-        svg,
-        "<rect x=\"{:.1}\" y=\"0\" width=\"{:.1}\" height=\"{HEIGHT}\" fill=\"var(--phase)\"/>",
-        x(began),
-        x(ended) - x(began)
-    );
-    for quarter in 0..=4 {
-        let bytes = limit / 4 * quarter;
-        let at = y(bytes as f64);
-        _ = write!(
-            svg,
-            "<path d=\"M0 {at:.1}H{WIDTH}\" stroke=\"var(--line)\"/><text x=\"-8\" y=\"{:.1}\" \
-             text-anchor=\"end\">{}</text>",
-            at + 4.0,
-            size(bytes)
-        );
-    }
-    if !line.is_empty() {
-        _ = write!(
-            svg,
-            "<path d=\"{line}L{WIDTH} {HEIGHT}L{:.1} {HEIGHT}Z\" fill=\"var(--fill)\"/><path d=\"{line}\" \
-             fill=\"none\" stroke=\"var(--water)\" stroke-width=\"2\"/>",
-            x(report.memory.first().map_or(0.0, |(at, _)| *at))
-        );
-    }
-    let crest = y(limit as f64);
-    _ = write!(
-        svg,
-        "<path d=\"M0 {crest:.1}H{WIDTH}\" stroke=\"var(--crest)\" stroke-width=\"2\" stroke-dasharray=\"8 6\"/>\
-         <text x=\"6\" y=\"{:.1}\" style=\"fill:var(--crest)\">memory.budget.bytes</text>",
-        crest - 5.0
-    );
-    for (at, text) in [(0.0, "idle"), (x(began), "attack"), (x(ended), "after")] {
-        _ = write!(svg, "<text x=\"{:.1}\" y=\"{:.1}\">{text}</text>", at + 4.0, HEIGHT + 18.0);
-    }
-    _ = write!(
-        svg,
-        "<text x=\"{WIDTH}\" y=\"{:.1}\" text-anchor=\"end\">{end:.0} s</text></svg>",
-        HEIGHT + 18.0
-    );
-    svg
 }
 
 /// Renders the demo's report as an HTML page.
 pub(super) fn render(report: &Report) -> String {
-    let mut rows = String::new();
-    for row in report.rows() {
-        rows.push_str("<tr>");
-        for cell in row {
-            _ = write!(rows, "<td>{}</td>", escape_html(&cell));
+    let page = html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                title { "weir demo" }
+                style { (PreEscaped(STYLE)) }
+            }
+            body { main {
+                h1 { "weir demo" }
+                p { (report.plan.sentence()) }
+                div class={ "card verdict " (if report.faults().is_empty() { "good" } else { "bad" }) } { (report.verdict()) }
+                div.card { (chart(report)) }
+                div.card { table { @for row in report.rows() { tr { @for cell in row { td { (cell) } } } } } }
+            } }
         }
-        rows.push_str("</tr>\n");
-    }
-    let class = if report.faults().is_empty() { "good" } else { "bad" };
-    format!(
-        "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\n\
-         <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
-         <title>weir demo</title>\n<style>{STYLE}</style></head>\n<body><main>\n<h1>weir demo</h1>\n<p>{}</p>\n\
-         <div class=\"card verdict {class}\">{}</div>\n<div class=\"card\">{}</div>\n\
-         <div class=\"card\"><table>\n{rows}</table></div>\n</main></body></html>\n",
-        escape_html(&report.plan.sentence()),
-        escape_html(&report.verdict()),
-        chart(report),
-    )
+    };
+    page.into_string()
 }

@@ -8,8 +8,8 @@ mod json;
 pub(crate) mod model;
 mod text;
 
+pub use html::verification_html;
 pub(crate) use html::{Summary, html, sections_html};
-pub use html::{escape_html, verification_html};
 pub use json::Json;
 pub(crate) use json::books;
 pub(crate) use text::{dump_text, section};

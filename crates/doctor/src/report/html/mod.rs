@@ -28,7 +28,6 @@ use charts::chart;
 use parts::{badges, blocks, files, notes, page, places, section, with_options};
 
 pub(crate) use compare::sections_html;
-pub use parts::escape_html;
 pub use verify::verification_html;
 
 /// The maximum number of rows that the HTML report shows of a list that can be arbitrarily long.

@@ -70,11 +70,6 @@ fn visible(markup: Html) -> Html {
     Html::from_already_escaped(out)
 }
 
-/// Escapes text for an element of a page. Invisible characters are shown as their code points.
-pub fn escape_html(text: &str) -> String {
-    visible(html! { (text) }).into_string()
-}
-
 /// A text whose JVM options and settings are marked as code, so that they do not break at a hyphen.
 pub(super) fn with_options(text: &str) -> Html {
     let option = pattern!(r"-(?:D[a-z]|XX:|Xm)[\w.:+=-]*\w|\b[a-z]\w*(?:\.[\w-]+)+=[\w.-]*\w");
