@@ -103,7 +103,7 @@ def main() -> int:
         build, stored = store.build_of(binary, step.needs, kind), store.load(root).get(name)
         is_current = stored and (stored["build"]["sha256"], stored["machine"]) == (build["sha256"], store.this_machine())
         log, began = logs / f"{name}.log", time.monotonic()
-        if stored and is_current and "verdict" in stored and not options.steps:
+        if stored and is_current and not options.steps:
             verdict = Verdict[stored["verdict"]]
             result = f"{verdict}, measured earlier"
         else:

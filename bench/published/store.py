@@ -8,7 +8,7 @@ import re
 import subprocess
 from collections.abc import Iterable
 from pathlib import Path
-from typing import NotRequired, TypedDict
+from typing import TypedDict
 
 FILE = "bench/figures.json"
 
@@ -26,8 +26,8 @@ class Entry(TypedDict):
     build: Build
     machine: str
     figures: dict[str, float]
-    # The name of the step's paired.Verdict. Without it, all.py measures the step again.
-    verdict: NotRequired[str]
+    # The name of the step's paired.Verdict.
+    verdict: str
 
 
 def load(root: Path) -> dict[str, Entry]:

@@ -83,14 +83,6 @@ def test_an_extra_step_runs_only_on_request(root, measure):
     assert [measure("sys.exit(9)", "--extra"), measure("sys.exit(9)", STEP)] == [1, 1]
 
 
-def test_a_step_without_a_stored_verdict_runs_again(root, measure):
-    assert measure(RECORD) == 0
-    entries = store.load(root)
-    del entries[STEP]["verdict"]
-    store.save(root, entries)
-    assert measure(f"{RECORD}\nsys.exit(3)") == 3
-
-
 @pytest.mark.parametrize(("failed_records", "code"), [(0, 0), (5, 1)])
 def test_a_sustained_overload_is_published_with_its_verdict(root, measure, capsys, failed_records, code):
     """That phase has no ratio, so only the line about failed records distinguishes a missed gate from a crash."""
