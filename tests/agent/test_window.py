@@ -148,13 +148,13 @@ def test_the_jar_can_be_overwritten_while_the_jvm_runs(test, release):
     test.prove(f"on JDK {release}, the agent reads nothing from its jar after its startup")
 
 
-def test_calls_that_are_not_split_free_their_buffers(test):
-    host = Host(test, 17, agent.flag("window=64KiB"), "-XX:+DisableExplicitGC")
-    for mode in ("APPEND", "DIRECT"):
-        for sizes in ([MIB], [4096], [MIB], [4096, MIB, MIB], [WINDOW] * 20):
-            equal(host(mode, "first", *sizes), str(sum(sizes)), f"the count of {mode}")
-            check(int(host("direct -")) < MIB, f"{mode} of {sizes} has left its buffers")
-    test.prove("appends and direct I/O leave no large buffer, without a garbage collection")
+def test_calls_that_are_not_split_keep_their_buffers_as_without_the_agent(test):
+    alone, windowed = Host(test, 17), Host(test, 17, agent.flag("window=64KiB"))
+    for mode, sizes in (("APPEND", [MIB]), ("APPEND", [4096]), ("APPEND", [2 * MIB, MIB]), ("overwrite", [4 * MIB]), ("DIRECT", [5 * MIB])):
+        equal(windowed(mode, mode, *sizes), alone(mode, mode, *sizes), f"the count of {mode}")
+        equal(int(windowed("direct -")) // MIB, int(alone("direct -")) // MIB, f"the MiB of direct memory after {mode} of {sizes}")
+    check(figure(agent.run("attach", windowed.pid), "freed") >= 12 * MIB, "an attach has left the buffers")
+    test.prove("appends, positional writes and direct I/O do not allocate their buffer again for each call")
 
 
 def test_new_options_apply_without_a_moment_of_unpatched_classes(test):

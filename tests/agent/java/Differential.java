@@ -35,6 +35,7 @@ import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
+import org.apache.kafka.Log;
 import weir.agent.core.Internals;
 
 /** Prints the outcomes of seeded channel calls, which must not depend on the agent. Arguments: seed, rounds. */
@@ -113,7 +114,7 @@ public final class Differential {
 
     /** The test limits the size of files to 8 MiB, so that some writes fail after their first windows. */
     private static void files() throws Exception {
-        FileChannel file = newFile("file");
+        FileChannel file = newFile(Log.SEGMENT);
         for (int i = 0; i < 60; i++) {
             int kind = random.nextInt(6);
             ByteBuffer[] buffers = Buffers.several(random, kind < 3 || random.nextInt(10) == 0);
@@ -127,19 +128,19 @@ public final class Differential {
                 buffers[buffers.length - 1] = buffers[0];
             }
             show("file call " + kind, Arrays.<Callable<?>>asList(
-                () -> file.write(buffers[0]), () -> file.write(buffers[0], position), () -> file.write(buffers, offset, length),
+                () -> Log.write(file, buffers[0]), () -> file.write(buffers[0], position), () -> Log.write(file, buffers, offset, length),
                 () -> file.read(buffers[0]), () -> file.read(buffers[0], position), () -> file.read(buffers, offset, length)).get(kind));
             System.out.println("file state: " + Buffers.state(buffers) + " " + file.position() + " " + file.size());
         }
         ByteBuffer large = Buffers.heap(random, 5 * WINDOW);
-        show("write up to the limit", () -> file.write(large.duplicate(), (8 << 20) - 2 * WINDOW));
+        show("write up to the limit", () -> Log.write(file.position((8 << 20) - 2 * WINDOW), large.duplicate()));
         show("null element", () -> file.write(new ByteBuffer[] {large, null}));
         show("null buffer", () -> file.read((ByteBuffer) null));
         Thread.currentThread().interrupt();
-        show("interrupted file", () -> file.write(large));
+        show("interrupted file", () -> Log.write(file, large));
         show("interrupt status", Thread::interrupted);
         show("closed file", () -> file.read(large));
-        System.out.println("content: " + large.position() + " " + Arrays.hashCode(Files.readAllBytes(Paths.get("file"))));
+        System.out.println("content: " + large.position() + " " + Arrays.hashCode(Files.readAllBytes(Paths.get(Log.SEGMENT))));
     }
 
     /** One call of a stream. How much it transfers depends on timing, but the count must match the buffers. */
@@ -233,7 +234,7 @@ public final class Differential {
     }
 
     private static void asynchronousChannels() throws Exception {
-        try (AsynchronousFileChannel file = AsynchronousFileChannel.open(Paths.get("file"), StandardOpenOption.READ, StandardOpenOption.WRITE)) {
+        try (AsynchronousFileChannel file = AsynchronousFileChannel.open(Paths.get(Log.SEGMENT), StandardOpenOption.READ, StandardOpenOption.WRITE)) {
             ByteBuffer read = Buffers.any(random, 6 * WINDOW, false);
             System.out.println("asynchronous file: " + file.write(Buffers.heap(random, 4 * WINDOW + 1), 7).get() + " " + file.read(read, 3).get()
                 + " " + Buffers.state(read));
@@ -334,7 +335,7 @@ public final class Differential {
 
     private static void concurrentWriters(boolean isVirtual) throws Exception {
         int size = 3 * WINDOW + random.nextInt(WINDOW);
-        try (FileChannel file = newFile("shared")) {
+        try (FileChannel file = newFile(Log.SEGMENT)) {
             for (Future<?> writer : startWriters(file, size)) {
                 writer.get();
             }
@@ -359,7 +360,7 @@ public final class Differential {
             byte[] message = new byte[size];
             Arrays.fill(message, (byte) id);
             ByteBuffer[] halves = {ByteBuffer.wrap(message, 0, 9), ByteBuffer.wrap(message, 9, size - 9)};
-            writers.add(threads.submit(() -> message[0] % 2 == 0 ? channel.write(ByteBuffer.wrap(message)) : channel.write(halves)));
+            writers.add(threads.submit(() -> message[0] % 2 == 0 ? Log.write(channel, ByteBuffer.wrap(message)) : Log.write(channel, halves, 0, 2)));
         }
         return writers;
     }
@@ -386,11 +387,16 @@ public final class Differential {
     private static void unsplitCalls() throws Exception {
         ByteBuffer large = Buffers.heap(random, 5 * WINDOW);
         Supplier<ByteBuffer[]> small = () -> new ByteBuffer[] {Buffers.heap(random, 4), Buffers.heap(random, 60000), Buffers.heap(random, 9)};
-        try (FileChannel file = newFile("file"); FileChannel log = FileChannel.open(Paths.get("file"), StandardOpenOption.APPEND);
+        try (FileChannel file = newFile(Log.SEGMENT); FileChannel other = newFile("file");
+                FileChannel log = FileChannel.open(Paths.get("file"), StandardOpenOption.APPEND);
                 FileOutputStream stream = new FileOutputStream("file", true)) {
-            showCalls("# large write", () -> file.write(large.duplicate()));
+            showCalls("# large write", () -> Log.write(file, large.duplicate()));
             showCalls("small gather", () -> file.write(small.get()));
-            showCalls("# unaligned write", () -> file.write(large.duplicate()));
+            showCalls("# unaligned write", () -> Log.write(file, large.duplicate()));
+            showCalls("positional write", () -> file.write(large.duplicate(), 0));
+            showCalls("write to another file", () -> Log.write(other, large.duplicate()));
+            showCalls("write of another program", () -> file.write(large.duplicate()));
+            showCalls("gather to another file", () -> other.write(new ByteBuffer[] {large.duplicate(), large.duplicate()}));
             showCalls("small gathering append", () -> log.write(small.get()));
             showCalls("append", () -> log.write(large.duplicate()));
             showCalls("gathering append", () -> stream.getChannel().write(new ByteBuffer[] {large.duplicate(), large.duplicate()}));

@@ -20,13 +20,14 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import javax.management.ObjectName;
+import org.apache.kafka.Log;
 
 /** An application to attach to. It responds to each line of its input with one line. */
 public final class Host {
     private static final List<ClassLoader> LOADERS = new ArrayList<>();
 
     public static void main(String[] arguments) throws Exception {
-        FileChannel file = FileChannel.open(Paths.get("data"), StandardOpenOption.CREATE, StandardOpenOption.READ, StandardOpenOption.WRITE);
+        FileChannel file = FileChannel.open(Paths.get(Log.SEGMENT), StandardOpenOption.CREATE, StandardOpenOption.READ, StandardOpenOption.WRITE);
         Pipe pipe = Pipe.open();
         Map<String, ExecutorService> threads = new HashMap<>();
         BufferedReader input = new BufferedReader(new InputStreamReader(System.in));
@@ -38,13 +39,15 @@ public final class Host {
             Object response = "";
             try {
                 if (words[0].equals("write")) {
-                    response = thread.submit(() -> file.position(0).write(buffers)).get();
+                    response = thread.submit(() -> Log.write(file.position(0), buffers, 0, buffers.length)).get();
+                } else if (words[0].equals("overwrite")) {
+                    response = thread.submit(() -> file.write(buffers[0], 0)).get();
                 } else if (words[0].equals("read")) {
                     response = thread.submit(() -> file.read(buffers[0], 0)).get();
                 } else if (words[0].equals("APPEND") || words[0].equals("DIRECT")) {
                     Class<?> options = words[0].equals("APPEND") ? StandardOpenOption.class : Class.forName("com.sun.nio.file.ExtendedOpenOption");
                     OpenOption option = (OpenOption) options.getField(words[0]).get(null);
-                    try (FileChannel unsplit = FileChannel.open(Paths.get("data"), StandardOpenOption.WRITE, option)) {
+                    try (FileChannel unsplit = FileChannel.open(Paths.get("data"), StandardOpenOption.CREATE, StandardOpenOption.WRITE, option)) {
                         response = thread.submit(() -> buffers.length == 1 ? unsplit.write(buffers[0]) : unsplit.write(buffers)).get();
                     }
                 } else if (words[0].equals("allocate")) {

@@ -27,7 +27,7 @@ final class Calls {
 
     static int read(FileDescriptor fd, ByteBuffer buffer, long position, boolean direct, int alignment,
             NativeDispatcher nd, Object channel) throws IOException {
-        Transfer transfer = direct ? null : Window.of(channel, fd, true, buffer, position);
+        Transfer transfer = Window.unless(direct, Window.of(channel, fd, true, buffer, position));
         return transfer == null ? IOUtil.read(fd, buffer, position, direct, alignment, nd) : transfer.run(position, nd);
     }
 
@@ -49,7 +49,7 @@ final class Calls {
 
     static long read(FileDescriptor fd, ByteBuffer[] buffers, int offset, int length, boolean direct, int alignment,
             NativeDispatcher nd, Object channel) throws IOException {
-        Transfer transfer = direct ? null : Window.of(channel, fd, true, buffers, offset, length);
+        Transfer transfer = Window.unless(direct, Window.of(channel, fd, true, buffers, offset, length));
         return transfer == null ? IOUtil.read(fd, buffers, offset, length, direct, alignment, nd) : transfer.run(-1, nd);
     }
 
@@ -66,7 +66,7 @@ final class Calls {
 
     static int write(FileDescriptor fd, ByteBuffer buffer, long position, boolean direct, int alignment,
             NativeDispatcher nd, Object channel) throws IOException {
-        Transfer transfer = direct ? null : Window.of(channel, fd, false, buffer, position);
+        Transfer transfer = Window.unless(direct, Window.of(channel, fd, false, buffer, position));
         return transfer == null ? IOUtil.write(fd, buffer, position, direct, alignment, nd) : transfer.run(position, nd);
     }
 
@@ -88,7 +88,7 @@ final class Calls {
 
     static long write(FileDescriptor fd, ByteBuffer[] buffers, int offset, int length, boolean direct, int alignment,
             NativeDispatcher nd, Object channel) throws IOException {
-        Transfer transfer = direct ? null : Window.of(channel, fd, false, buffers, offset, length);
+        Transfer transfer = Window.unless(direct, Window.of(channel, fd, false, buffers, offset, length));
         return transfer == null ? IOUtil.write(fd, buffers, offset, length, direct, alignment, nd) : transfer.run(-1, nd);
     }
 }

@@ -48,8 +48,6 @@ interface Jdk {
 
     /** Makes one system call, with a temporary buffer for the whole rest of each heap buffer. */
     abstract class IOUtil {
-        static native int fdVal(FileDescriptor fd);
-
         static native int read(FileDescriptor fd, ByteBuffer buffer, long position, NativeDispatcher nd) throws IOException;
 
         static native int read(FileDescriptor fd, ByteBuffer buffer, long position, boolean async, NativeDispatcher nd) throws IOException;

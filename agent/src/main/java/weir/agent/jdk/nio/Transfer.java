@@ -40,7 +40,7 @@ final class Transfer {
 
     /** Returns the number of bytes, or the negative IOStatus of the first system call. A position of -1 is the channel's own. */
     int run(long position, NativeDispatcher nd) throws IOException {
-        int firstBytes = firstBytes(position, nd);
+        int firstBytes = firstBytes(nd);
         ByteBuffer window = Util.getTemporaryDirectBuffer(windowBytes);
         int done = 0;
         try {
@@ -78,12 +78,12 @@ final class Transfer {
     }
 
     /** Aligns the later windows of a write with the file, so that the page cache can allocate each in one piece. */
-    private int firstBytes(long position, NativeDispatcher nd) {
+    private int firstBytes(NativeDispatcher nd) {
         if (isRead || views[0].remaining() <= windowBytes || !Window.isFile(channel)) {
             return windowBytes;
         }
         try {
-            long start = position == -1 && Window.knowsPosition ? ((FileDispatcher) nd).seek(fd, -1) : position;
+            long start = Window.knowsPosition ? ((FileDispatcher) nd).seek(fd, -1) : 0;
             return windowBytes - (int) (Math.max(start, 0) % windowBytes);
         } catch (IOException e) {
             // A named pipe has no position.

@@ -1,11 +1,19 @@
 package weir.agent.jdk.nio;
 
 import java.io.FileDescriptor;
+import java.lang.reflect.Field;
 import java.nio.ByteBuffer;
 import java.nio.channels.AsynchronousSocketChannel;
+import java.nio.channels.FileChannel;
 import java.nio.channels.SelectableChannel;
+import java.util.regex.Pattern;
 
-/** Decides which calls go through the window. Any other call takes the JDK's own path, and gets the JDK's own exceptions. */
+/**
+ * Decides which calls go through the window. Any other call takes the JDK's own path, and gets the JDK's own exceptions.
+ *
+ * <p>The kernel keeps one write to a file in one piece. Another channel or process could write between two windows, and each window of a
+ * synchronous write would wait for the disk. So the only writes to files that are split are Kafka's appends to its own log.
+ */
 final class Window {
     /** 0 while the window is off. The other fields of this package are set before it. */
     static volatile int sizeBytes;
@@ -15,6 +23,10 @@ final class Window {
     static boolean knowsAvailable;
     /** The same for FileDispatcher.seek, which early updates of Java 8 lack. */
     static boolean knowsPosition;
+    /** FileChannelImpl.path. */
+    static Field path;
+    /** A segment, a producer snapshot or a metadata snapshot, also under its temporary name. Each has one writer. */
+    private static final Pattern LOG_FILE = Pattern.compile("(?s)(.*/)?[0-9]{20}(\\.log|\\.snapshot|-[0-9]{10}\\.checkpoint)[^/]*");
 
     private Window() {}
 
@@ -30,7 +42,7 @@ final class Window {
         if (window == 0 || buffer == null || buffer.remaining() <= window || position > Long.MAX_VALUE - buffer.remaining()) {
             return null;
         }
-        return buffer.isDirect() ? null : of(channel, fd, isRead, new ByteBuffer[] {buffer}, 0, 1);
+        return buffer.isDirect() ? null : unless(!isRead && position != -1, of(channel, fd, isRead, new ByteBuffer[] {buffer}, 0, 1));
     }
 
     /** Returns null to leave the call alone. */
@@ -51,13 +63,38 @@ final class Window {
         }
         // Several small heap buffers share one temporary buffer. With one each, they would keep evicting each other from the cache.
         boolean gains = heapBytes > window || count > 1 && !hasDirect;
-        // The JDK checks that the memory of an asynchronous call is not confined to a thread.
-        if (!gains || hasDirect && channel instanceof AsynchronousSocketChannel) {
-            return null;
-        } else if (!isRead && heapBytes > window && isFile(channel) && (OpenFlags.appends(channel, fd) || OpenFlags.syncs(fd))) {
+        if (!gains) {
             return null;
         }
-        return new Transfer(channel, fd, isRead, buffers, offset, count, (int) Math.min(heapBytes, window));
+        // The JDK checks that the memory of an asynchronous call is not confined to a thread.
+        boolean staysWhole = hasDirect && channel instanceof AsynchronousSocketChannel
+            || !isRead && heapBytes > window && isFile(channel) && !isKafkaAppend(channel);
+        return unless(staysWhole, new Transfer(channel, fd, isRead, buffers, offset, count, (int) Math.min(heapBytes, window)));
+    }
+
+    /** A call that stays whole needs a whole temporary buffer. Its thread keeps that for the next such call, as without the agent. */
+    static Transfer unless(boolean staysWhole, Transfer transfer) {
+        if (staysWhole && transfer != null) {
+            Cache.stopTrimming();
+        }
+        return staysWhole ? null : transfer;
+    }
+
+    /** Other programs name their files as Kafka does, so the caller counts too. */
+    private static boolean isKafkaAppend(Object channel) {
+        try {
+            Object name = channel instanceof FileChannel ? path.get(channel) : null;
+            if (name != null && LOG_FILE.matcher((String) name).matches()) {
+                for (StackTraceElement frame : new Throwable().getStackTrace()) {
+                    if (!frame.getClassName().startsWith("sun.nio.") && !frame.getClassName().startsWith("java.nio.")) {
+                        return frame.getClassName().startsWith("org.apache.kafka.");
+                    }
+                }
+            }
+            return false;
+        } catch (IllegalAccessException e) {
+            return false;
+        }
     }
 
     static boolean isFile(Object channel) {

@@ -36,22 +36,20 @@ final class Injection {
         for (String name : Arrays.asList("read", "write")) {
             require(jdkClass("IOUtil"), int.class, name, FileDescriptor.class, ByteBuffer.class, long.class, jdkClass("NativeDispatcher"));
         }
-        require(jdkClass("IOUtil"), int.class, "fdVal", FileDescriptor.class);
         require(jdkClass("DirectBuffer"), Object.class, "attachment");
         require(jdkClass("FileDispatcher"), long.class, "size", FileDescriptor.class);
         require(util, ByteBuffer.class, "getTemporaryDirectBuffer", int.class);
         require(util, void.class, "releaseTemporaryDirectBuffer", ByteBuffer.class);
         require(cache, boolean.class, "isEmpty");
         require(cache, ByteBuffer.class, "removeFirst");
-        Field append = Internals.optionalField(jdkClass("FileChannelImpl"), "append");
+        Field path = Internals.field(jdkClass("FileChannelImpl"), "path");
 
         Class<?> window = define("Window");
         Class<?> trimmer = define("Cache");
-        Class<?> flags = define("OpenFlags");
         Class<?> shortage = define("Shortage");
         define("Transfer");
         define("Calls");
-        Internals.field(flags, "append").set(null, append != null ? append : Internals.field(FileDescriptor.class, "append"));
+        Internals.field(window, "path").set(null, path);
         Internals.field(window, "knowsAvailable").set(null, has("Net", int.class, "available", FileDescriptor.class));
         Internals.field(window, "knowsPosition").set(null, has("FileDispatcher", long.class, "seek", FileDescriptor.class, long.class));
         Internals.field(window, "maxBuffers").set(null, Internals.field(jdkClass("IOUtil"), "IOV_MAX").get(null));

@@ -57,7 +57,7 @@ public final class WindowPart extends Part {
             throw new UnsupportedOperationException(
                 "unrecognized Java " + Internals.release() + " on " + system + " (supported: 8 to " + NEWEST_RELEASE + " on Linux)");
         }
-        Internals.open(jvm, "java.io", "java.lang", "java.nio", "jdk.internal.misc", "sun.nio.ch");
+        Internals.open(jvm, "java.lang", "java.nio", "jdk.internal.misc", "sun.nio.ch");
         if (size == null) {
             memory = new DirectMemory();
             reclaimer = new Reclaimer();
