@@ -162,7 +162,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("directory", type=Path, help="gets a subdirectory for each report, which replaces that of an earlier run")
     parser.add_argument("--only", choices=[*ALL_APPLICATIONS, *BROKER_LOADS], nargs="+", default=[*ALL_APPLICATIONS, *BROKER_LOADS])
-    parser.add_argument("--agent", nargs="?", const="memory=auto", metavar="OPTIONS", help="runs only ten applications, with the agent (default: memory=auto)")
+    parser.add_argument("--agent", nargs="?", const="memory=auto,hold=5m", metavar="OPTIONS",
+                        help="runs only ten applications, with the agent (default: %(const)s)")
     measure.in_venv()
     options = parser.parse_args()
     directory = options.directory.resolve()

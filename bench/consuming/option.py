@@ -1,4 +1,4 @@
-"""The CPU time of Kafka's own consumer and producer under the agent's option memory, while the heap has free memory."""
+"""The CPU time of Kafka's own consumer, alone and beside a producer, under the agent's memory=auto, while the heap has free memory."""
 
 import contextlib
 from collections.abc import Iterator

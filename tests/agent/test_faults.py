@@ -127,7 +127,7 @@ def test_an_applications_clients(test, version):
     faults, hooks, log = Faults(test), hooks_of("CONSUMERS", "PRODUCERS", "GUARD"), test.scratch / "errors"
     server = Weir(test)
     equal(server.wire().create_topic("echo"), 0, "CreateTopics")
-    command = [*brokers.DIE_WITH_PARENT, "java", *agent.QUICK, agent.flag("memory=8MiB"), faults.flag, "-cp", f"{jvm.libs(version)}/*",
+    command = [*brokers.DIE_WITH_PARENT, "java", *agent.QUICK, agent.flag("memory=8MiB,hold=5m"), faults.flag, "-cp", f"{jvm.libs(version)}/*",
                brokers.ROOT / "tests/agent/Echo.java", server.bootstrap]
     with subprocess.Popen(command, text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log.open("w")) as process:
         def load():

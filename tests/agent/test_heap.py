@@ -20,7 +20,7 @@ from weirtest.wire import Wire
 
 pytestmark = pytest.mark.jvm
 PRODUCE, FETCH = 0, 1
-LINK_BYTES_PER_S = 20 * MIB
+LINK_BYTES_PER_S, STALL_S = 20 * MIB, 7
 SMALL = batches.build([bytes(100)])
 
 
@@ -70,8 +70,6 @@ class Kafka:
 
         def upload():
             with self.begin_upload("slow", 99 * MIB) as connection:
-                # With more than a quarter of the pool, it is not suspended.
-                connection.sendall(bytes(3 * MIB))
                 while not done.wait(0.5):
                     connection.sendall(bytes(MIB // 4))
         sending = self.threads.submit(upload)
@@ -145,36 +143,22 @@ def check_queue(test, kafka, huge_bytes):
     test.prove("large requests wait in order, while small requests, a large Fetch and shortened remote reads pass them")
 
 
-def check_stalled_upload(test, kafka):
-    stalled = [kafka.begin_upload("stalled", 79 * MIB) for _ in range(40)]
-    # The last one stops exactly where the agent stops reading a request that waits.
-    stalled[-1].sendall(bytes((16 << 10) - 10 - len("stalled")))
-    wait_until(lambda: "client=stalled" in kafka.agent("status"), "the uploads have arrived")
-    # One after another, their timeouts would exceed this client's.
-    kafka.produce("TLS").result()
-    check(int(agent.rows(kafka.agent("status"), "limited")[0]["disconnects"]) > 0, "no upload was disconnected")
-    for connection in stalled:
-        connection.close()
-    test.prove("stalled uploads are disconnected for a request that waits, also those in the queue")
-
-
-def check_suspended_uploads(test, kafka):
-    """Each upload needs the whole pool, and stops beyond what the agent reads of a request that waits."""
+def check_stalled_uploads(test, kafka):
+    """Each upload needs the whole pool, so one stalls with its buffer while the other waits."""
     batch, sent_bytes = batches.build([random.randbytes(9 * MIB)]), 40_000
     clients = [kafka.listeners.connect(it) for it in ("TLS", "PLAINTEXT")]
-    for client in clients:
+    for number, client in enumerate(clients):
         client.socket.sendall(batches.produce_prefix("local", 0, len(batch)) + batch[:sent_bytes])
-    held = agent.rows(kafka.await_rows(held=2, waiting=0), "held")
-    equal([int(it["bytes"]) // MIB for it in held], [9, 0], "MiB of the upload that has the buffer, and of the suspended one")
-    # While nobody waits, no upload is disconnected, however long this test takes.
-    kafka.agent("attach", "heap=32MiB")
+        kafka.await_rows(held=1, waiting=number)
+    # The stall is part of the load.
+    time.sleep(STALL_S)
+    equal(kafka.client.produce("local", 0, batches.build([bytes(500_000)]))[0], 0, "the error of a request of the default size")
     for client in clients:
         client.socket.sendall(batch[sent_bytes:])
-        result = client.receive("Produce")["topics"][0]["partitions"][0]
-        equal(result["error"], 0, "the error of a resumed upload, whose checksum Kafka verifies")
+        equal(client.receive("Produce")["topics"][0]["partitions"][0]["error"], 0, "the error of an upload, whose checksum Kafka verifies")
         client.close()
     kafka.await_rows(held=0)
-    test.prove("an idle upload leaves its buffer to the next one, and resumes intact")
+    test.prove("a stalled upload keeps its connection while another waits, and both resume intact")
 
 
 def check_searches(test, kafka):
@@ -196,9 +180,6 @@ def check_unread_response(test, kafka, huge_bytes):
         send_fetch(stalled, ["huge"], MIB)
         stalled.socket.recv(1)
         equal(agent.rows(kafka.await_rows(held=1), "held")[0]["bytes"], str(huge_bytes), "the charge of an unsent response")
-        if test.full:
-            equal(fetched_sizes(kafka.client, ["huge"], MIB), [huge_bytes], "a read behind a stalled consumer")
-            wait_until(lambda: "for its memory: api=REMOTE_READ" in kafka.broker.log.read_text(), "the log names the stalled consumer")
     test.prove("a remote read is charged until its response is sent")
 
 
@@ -221,10 +202,9 @@ def test_large_buffers_come_from_a_pool(test, version, queued_bytes):
                       heap="512m", java_options=[*jvm.quick(version), agent.flag("heap=8MiB")])
         segment_bytes, huge_bytes = kafka.tier("tiered", MIB // 4, 16), kafka.tier("huge", 6 * MIB, 1)
         check_senders(test, kafka, segment_bytes)
-        check_suspended_uploads(test, kafka)
+        check_stalled_uploads(test, kafka)
         check_searches(test, kafka)
         check_queue(test, kafka, huge_bytes)
-        check_stalled_upload(test, kafka)
         check_unread_response(test, kafka, huge_bytes)
         check_waking(test, kafka, "detach")
         if not test.full:
@@ -303,9 +283,9 @@ def check_default_requests(test, broker, status):
 
 
 @contextlib.contextmanager
-def small_broker(test, version, heap, *options):
+def small_broker(test, version, heap, *options, limit="heap=16MiB"):
     """Yields a broker with the topic `local`, and a function that returns one kind of its status rows."""
-    options = ["-XX:TieredStopAtLevel=1", *options, agent.flag("heap=16MiB")]
+    options = ["-XX:TieredStopAtLevel=1", *options, agent.flag(limit)]
     properties = {"log.cleaner.dedupe.buffer.size": 4 * MIB, "socket.listen.backlog.size": 200}
     with brokers.shared(f"kafka-{version}", properties, test.scratch / "broker", heap=heap, java_options=options) as broker:
         client = Wire(broker.bootstrap)
@@ -323,6 +303,33 @@ def test_requests_beyond_a_small_heap(test, version, option):
         check_default_requests(test, broker, status)
         check_unfit_request(test, broker, status)
         check_slow_fetches(test, broker, status)
+
+
+@pytest.mark.seconds(30)
+def test_auto_delays_only_what_the_heap_could_not_hold(test):
+    """Each upload occupies one of the heap's 192 regions, and stops after its first bytes."""
+    batch, sent_bytes = batches.build([bytes(600_000)]), 10_000
+
+    def stall(count):
+        clients = [Wire(broker.bootstrap) for _ in range(count)]
+        for client in clients:
+            client.socket.sendall(batches.produce_prefix("local", 0, len(batch)) + batch[:sent_bytes])
+        return clients
+
+    def finish(client):
+        with contextlib.closing(client):
+            client.socket.sendall(batch[sent_bytes:])
+            return client.receive("Produce")["topics"][0]["partitions"][0]["error"]
+    with small_broker(test, KAFKA_3, "192m", "-XX:+ExitOnOutOfMemoryError", limit="memory=auto") as (broker, status):
+        stalled = stall(110)
+        wait_until(lambda: int(status("pool")[0]["bytes"]) == 110 * MIB, lambda: f"all uploads have their buffers: {status('pool')}")
+        equal(Wire(broker.bootstrap).produce("local", 0, batch)[0], 0, "the error of a fast producer")
+        stalled += stall(110)
+        wait_until(lambda: int(status("pool")[0]["waiting"]) > 30, "the uploads beyond the heap wait")
+        time.sleep(STALL_S)
+        with ThreadPoolExecutor(len(stalled)) as threads:
+            equal(set(threads.map(finish, stalled)), {0}, "the errors of the uploads")
+    test.prove("stalled uploads that fill most of the heap delay no other, and more than the heap holds are all served later")
 
 
 def test_a_failed_allocation_closes_only_its_connection(test):

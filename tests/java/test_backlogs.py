@@ -1,4 +1,4 @@
-"""With memory=auto, unchanged software finishes a backlog of ten times its heap behind a slow or stopped target. Without the agent, it fails."""
+"""With the agent, unchanged software finishes a backlog of ten times its heap behind a slow or stopped target. Without the agent, it fails."""
 
 import contextlib
 import os
@@ -41,8 +41,8 @@ class Backlog:
             equal(client.produce("backlog", number % PARTITIONS, batches.build(values, codec="lz4"))[0], 0, "the error of Produce")
             self.count += size
 
-    def start(self, has_agent, *arguments, source=None, jars=""):
-        *java, path = brokers.java_command("3.9.2", f"{self.heap_mb}m", ["-XX:+ExitOnOutOfMemoryError", *[agent.flag("memory=auto")] * has_agent])
+    def start(self, has_agent, *arguments, source=None, jars="", setting="memory=auto"):
+        *java, path = brokers.java_command("3.9.2", f"{self.heap_mb}m", ["-XX:+ExitOnOutOfMemoryError", *[agent.flag(setting)] * has_agent])
         if source:
             self.test.run("javac", "--release", "17", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-nowarn", "-d", ".", "-cp", f"{path}:{jars}",
                           Path(__file__).parent / source)
@@ -97,7 +97,7 @@ def test_mirror_maker_after_an_attach(test, has_agent):
     backlog.start(False, STANDALONE, *backlog.connect_files(target.bootstrap, connector), jars=libs("mirror-maker"))
     backlog.await_alive(is_mirrored, "the first records at the target")
     if has_agent:
-        agent.run("attach", backlog.process.pid, "memory=auto")
+        agent.run("attach", backlog.process.pid, "memory=32MiB")
     with stopped(target):
         backlog.fill()
         # The outage is part of the load.
@@ -112,7 +112,7 @@ def test_a_connect_sink_that_buffers(test, has_agent):
     (services / "org.apache.kafka.connect.sink.SinkConnector").write_text("BufferingSink\n")
     backlog.fill()
     files = backlog.connect_files(backlog.server.bootstrap, {"connector.class": "BufferingSink", "tasks.max": 2})
-    backlog.start(has_agent, STANDALONE, *files, source="backlogs/BufferingSink.java")
+    backlog.start(has_agent, STANDALONE, *files, source="backlogs/BufferingSink.java", setting="memory=auto,hold=5m")
     backlog.finish(has_agent, "a Connect sink")
 
 
@@ -170,7 +170,7 @@ def test_debezium(test, has_agent):
                        "database.port": port, "database.user": "weir", "database.dbname": "postgres", "plugin.name": "pgoutput", "slot.name": it,
                        "topic.prefix": it, "table.include.list": f"public.{it}", "snapshot.mode": "initial_only"} for it in tables]
         files = backlog.connect_files(backlog.server.bootstrap, *connectors, converter="org.apache.kafka.connect.json.JsonConverter")
-        backlog.start(has_agent, STANDALONE, *files, jars=libs("debezium"))
+        backlog.start(has_agent, STANDALONE, *files, jars=libs("debezium"), setting="memory=64MiB")
         backlog.await_alive(lambda: min(ends()) > 0, "the first rows at the target")
         with stopped(backlog.server):
             time.sleep(30)

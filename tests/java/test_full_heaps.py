@@ -29,9 +29,7 @@ def start(test, has_agent, heap, part, name, *arguments):
 def finish(test, has_agent, process, text):
     if has_agent:
         status = agent.run("status", process.pid)
-        (guard,), (producers,) = agent.rows(status, "collected"), agent.rows(status, "buffered")
-        check(guard["held_ms"] == producers["waits"] == "0", status)
-        text += f", with {guard}"
+        check(all(it in status for it in ("consumers: soft limit", "producers: off", "guard: off")), status)
     process.kill()
     test.prove(text)
 

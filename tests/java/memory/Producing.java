@@ -186,60 +186,6 @@ public final class Producing {
         return "a producer that is closed with batches in flight leaves the whole limit to the others";
     }
 
-    /** It keeps records until the guard forces a collection. */
-    static String burst() throws Exception {
-        Stalled stalled = new Stalled();
-        stalled.fill();
-        stalled.resume();
-        check(bean("ProducerBytes") > 0.9 * bean("MemoryLimitBytes"), "the producer caches " + bean("ProducerBytes"));
-        List<byte[]> kept = new ArrayList<>();
-        try (KafkaConsumer<byte[], byte[]> consumer = consumer()) {
-            TopicPartition source = new TopicPartition("out", 0);
-            consumer.assign(Collections.singleton(source));
-            long end = consumer.endOffsets(consumer.assignment()).get(source);
-            while (bean("ForcedCollectionMs") == 0) {
-                consumer.poll(Duration.ofMillis(100)).forEach(record -> kept.add(record.value()));
-                if (consumer.position(source) == end) {
-                    consumer.seek(source, 0);
-                }
-            }
-            kept.clear();
-        }
-        check(bean("ProducerBytes") == 0, "the guard has measured " + bean("ProducerBytes") + " bytes of cached buffers");
-        stalled.producer.close();
-        return "the guard drops a producer's cached buffers before it measures the heap";
-    }
-
-    /** As those of Spring's KafkaTemplate, the callbacks refer to objects that are many times the size of the records in their batches. */
-    static String keptByCallbacks() throws Exception {
-        Stalled stalled = new Stalled();
-        int records = 0;
-        while (true) {
-            byte[] original = new byte[1000];
-            if (stalled.producer.send(record(100), (metadata, failure) -> Arrays.fill(original, (byte) 0)).isDone()) {
-                break;
-            }
-            records++;
-        }
-        check(records * 1000L > Runtime.getRuntime().maxMemory() / 2, "the producer waits after only " + records + " records");
-        stalled.resume();
-        stalled.producer.close();
-        return "a producer waits when its callbacks hold " + records + " records of 1 kB";
-    }
-
-    /** Each open batch has its own compressor. */
-    static String compressors() throws Exception {
-        try (KafkaProducer<byte[], byte[]> producer = producer("compression.type", "lz4", "linger.ms", "60000")) {
-            List<Future<?>> sent = new ArrayList<>();
-            for (int partition = 0; partition < 1000; partition++) {
-                sent.add(producer.send(new ProducerRecord<>("wide", partition, null, new byte[200])));
-            }
-            producer.flush();
-            awaitAll(sent);
-        }
-        return "a compressing producer writes to 1,000 partitions";
-    }
-
     /** The application's own data shrinks as the producer's buffers grow. */
     static String movedTable() throws Exception {
         List<byte[]> table = table(55);
@@ -254,15 +200,15 @@ public final class Producing {
     }
 
     /** No batch is freed until the last send has returned. */
-    static String lockedInAFullHeap() throws Exception {
-        List<byte[]> table = table(73);
-        Stalled stalled = new Stalled(Integer.MAX_VALUE);
-        for (byte[] value : table.subList(0, table.size() / 7)) {
+    static String burstBesideACache() throws Exception {
+        List<byte[]> table = table(76);
+        Stalled stalled = new Stalled();
+        for (byte[] value : table.subList(0, table.size() / 8)) {
             stalled.sent.add(stalled.producer.send(new ProducerRecord<>("out", 0, null, value)));
         }
         stalled.resume();
         stalled.producer.close();
-        return "a burst beside " + table.size() + " cached records ends after " + bean("ProducerWaits") + " waits";
+        return "a burst beside " + table.size() + " cached records fails no send";
     }
 
     private static List<byte[]> table(int percent) {

@@ -61,17 +61,6 @@ final class DeferredPool implements InvocationHandler {
         return next != null;
     }
 
-    /** Undoes the allocation of an incomplete receive. Its bytes move to a new {@link #start}. */
-    void deallocate(Object networkReceive, ByteBuffer buffer, int startBytes) throws ReflectiveOperationException {
-        ByteBuffer arrived = buffer.duplicate();
-        arrived.flip();
-        ByteBuffer kept = ByteBuffer.allocate(startBytes).put(arrived);
-        Method release = type.getMethod("release", ByteBuffer.class);
-        Members.set(networkReceive, "buffer", null);
-        start = kept;
-        call(release, buffer);
-    }
-
     @Override
     public Object invoke(Object proxy, Method method, Object[] arguments) throws ReflectiveOperationException {
         if (!method.getName().equals(ALLOCATE)) {

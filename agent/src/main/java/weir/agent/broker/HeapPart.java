@@ -51,7 +51,7 @@ public final class HeapPart extends TrafficPart {
         super.describe(lines);
         if (isOn()) {
             long maxHeapBytes = Runtime.getRuntime().maxMemory();
-            if (budget().limitBytes() > maxHeapBytes / 2) {
+            if (!budget().isAuto() && budget().limitBytes() > maxHeapBytes / 2) {
                 lines.add("  the two pools together exceed this JVM's heap of " + maxHeapBytes + " bytes: use memory=auto");
             }
             budget().rows().forEach(row -> lines.add("  " + row));

@@ -16,28 +16,20 @@ import weir.agent.broker.pool.ForcedCollections.Outcome;
 import weir.agent.broker.pool.Pool;
 import weir.agent.broker.senders.Header;
 import weir.agent.broker.senders.Senders;
+import weir.agent.core.Clock;
 import weir.agent.core.Members;
 
 /**
  * A request, or a replica fetcher's response, from the arrival of its size until it has been appended or handled.
  *
- * <p>Its progress is measured in steps. A step is 1/512 of its size, but at least 300 bytes and at most 16 KiB. The agent reads only the
- * first step of a request that waits, and then stops its stall timeout until the request is admitted.
- *
- * <p>An upload that sends less than a step in 250 ms while others wait is suspended: it keeps the bytes that have arrived, and leaves its
- * buffer to the next request. After another step, it goes to the front of the queue. A stalled upload therefore occupies its buffer for
- * about half a second. It takes the whole timeout if it has been suspended before, or if its bytes do not fit in the reserve for suspended
- * uploads.
+ * <p>It may wait for memory, but its sender may be as slow as Kafka allows. Its connection is closed only if it is large by itself, and
+ * does not fit after a full collection.
  */
 final class Receive extends Transfer implements Pool.Holder {
-    private static final int STALL_TICKS = 5;
-    /** Each attempt that finds no place in the heap costs a garbage collection. */
+    /** Each attempt that finds no place in the heap costs a full collection. */
     private static final int MAX_FAILURES = 3;
-    /** An upload that needs longer for one step is about as slow as one that stalls. */
-    private static final long IDLE_NS = TimeUnit.MILLISECONDS.toNanos(250);
-    /** An upload has stalled if it moves fewer steps in STALL_TICKS. */
-    private static final int PROGRESS_STEPS = 16;
-    private static final int STEPS = 512;
+    /** A measurement that the collections' budget has denied is repeated after this time. */
+    private static final long REMEASURE_MS = 1000;
     /** The default of request.timeout.ms, for a message that does not state its timeout. */
     private static final long DEFAULT_TIMEOUT_NS = TimeUnit.SECONDS.toNanos(30);
     final int bytes;
@@ -54,26 +46,21 @@ final class Receive extends Transfer implements Pool.Holder {
     private final Budget budget;
     private final long chargedBytes;
     private final long footprintBytes;
-    /** The unit of progress. A request that waits is read this far, which shows its sender and whether that sender is still sending. */
-    private final int stepBytes;
     private final long beganNs = System.nanoTime();
     private State state = State.ARRIVED;
     /** Null if the request is only recorded, or has not been queued yet. */
     private volatile Pool.Lease lease;
-    /** The charge for the received bytes of a suspended upload. It stays set, because an upload is suspended only once. */
-    private volatile Pool.Lease kept;
     private CompletableFuture<Outcome> measurement;
+    private long measuredMs;
     private volatile boolean isUnmeasurable;
     private volatile String sender;
     private volatile long timeoutNs = DEFAULT_TIMEOUT_NS;
     /** Kafka's ApiKeys constant, or null. */
     private Object api;
-    /** The first step of a request that waits has not arrived yet, so its channel is not muted. */
+    /** The header of a request that waits has not arrived yet, so its channel is not muted. */
     private boolean isReadingAhead;
+    private boolean isDisconnected;
     private int failures;
-    private int activePosition;
-    private long activeNs = beganNs;
-    private boolean wasIdle;
 
     private enum State {
         ARRIVED,
@@ -83,8 +70,6 @@ final class Receive extends Transfer implements Pool.Holder {
         QUEUED,
         /** Kafka has its buffer. */
         ALLOCATED,
-        /** It has returned its buffer, and is queued again when another step has arrived. */
-        SUSPENDED,
         /** Its connection is closed as soon as its header has named the sender. */
         REFUSED
     }
@@ -100,7 +85,6 @@ final class Receive extends Transfer implements Pool.Holder {
         footprintBytes = budget.heap.footprintBytes(bytes);
         key = (SelectionKey) Members.get(channel, "selectionKey");
         address = ((SocketChannel) key.channel()).socket().getInetAddress();
-        stepBytes = Math.max(Header.MAX_BYTES, Math.min(bytes / STEPS, PROGRESS_BYTES / PROGRESS_STEPS));
         sender = poller.isFetcher ? Senders.of("REPLICA_FETCH", Thread.currentThread().getName(), null, address) : null;
     }
 
@@ -165,17 +149,29 @@ final class Receive extends Transfer implements Pool.Holder {
         if ((state == State.ARRIVED || state == State.QUEUED && !lease.isGranted()) && !fitsBesideState()) {
             measure();
         }
-        if (state == State.MEASURING && measurement.isDone() && !mayTry(measurement.join())) {
-            state = State.REFUSED;
-        } else if (state == State.ARRIVED || state == State.MEASURING && measurement.isDone()) {
+        if (state == State.ARRIVED || state == State.MEASURING && measurement.isDone() && mayTry(measurement.join())) {
             // Without a collection, only the allocation itself can tell.
             isUnmeasurable = state == State.MEASURING && !fitsBesideState();
-            lease = pool.request(this, use(), chargedBytes);
+            lease = budget.request(pool, this, use(), chargedBytes);
             state = State.QUEUED;
+        } else if (state == State.MEASURING && measurement.getNow(null) == Outcome.FULL) {
+            state = State.REFUSED;
+        } else if (state == State.MEASURING && measurement.isDone() && Clock.nowMs() - measuredMs >= REMEASURE_MS) {
+            measure();
         }
         if (state == State.REFUSED && sender != null && !isDisconnected) {
-            boolean lacksBudget = measurement != null && measurement.getNow(null) == Outcome.NO_BUDGET;
-            disconnect(channel, lacksBudget ? budget.retries : budget.refusals, "bytes=" + bytes + " " + sender);
+            disconnect();
+        }
+    }
+
+    /** Kafka's next read fails, and Kafka closes the channel as it does for any lost connection. */
+    private void disconnect() {
+        isDisconnected = true;
+        budget.refusals.record("bytes=" + bytes + " " + sender);
+        try {
+            ((SocketChannel) key.channel()).shutdownInput().shutdownOutput();
+        } catch (IOException e) {
+            // The connection is already lost.
         }
     }
 
@@ -191,7 +187,7 @@ final class Receive extends Transfer implements Pool.Holder {
     }
 
     private boolean mayTry(Outcome outcome) {
-        return outcome == Outcome.FITS || outcome == Outcome.NO_BUDGET && footprintBytes <= budget.heap.mostFreeBytes();
+        return outcome == Outcome.FITS || !isLarge() || outcome == Outcome.NO_BUDGET && footprintBytes <= budget.heap.mostFreeBytes();
     }
 
     private void measure() {
@@ -199,6 +195,7 @@ final class Receive extends Transfer implements Pool.Holder {
             lease.release();
         }
         state = State.MEASURING;
+        measuredMs = Clock.nowMs();
         measurement = footprintBytes > budget.heap.capacityBytes ? CompletableFuture.completedFuture(Outcome.FULL)
             : budget.collections.collectLaterFor(this::fitsBesideState);
         measurement.thenRun(this::wake);
@@ -210,7 +207,6 @@ final class Receive extends Transfer implements Pool.Holder {
 
     private void allocate(DeferredPool deferred) throws ReflectiveOperationException {
         isReadingAhead = false;
-        activeNs = System.nanoTime();
         if (deferred.allocate(bytes)) {
             state = State.ALLOCATED;
             if (isLarge()) {
@@ -218,15 +214,12 @@ final class Receive extends Transfer implements Pool.Holder {
                 budget.heap.sample();
             }
             lease.markAllocated(footprintBytes);
-            if (kept != null) {
-                kept.release();
-            }
         }
     }
 
-    /** Waiting cannot help if this is the pool's only lease. */
+    /** The JVM has run a full collection. Only a large message is given up, at once if it is the only one in the pools. */
     private void awaitDrain() {
-        if (pool.heldBytes() == chargedBytes || ++failures >= MAX_FAILURES) {
+        if (bytes > budget.heap.largeBytes && (budget.heldBytes() == chargedBytes || ++failures >= MAX_FAILURES)) {
             state = State.REFUSED;
             lease.release();
         } else {
@@ -242,15 +235,13 @@ final class Receive extends Transfer implements Pool.Holder {
         if (poller.isFetcher) {
             return;
         }
-        ByteBuffer start = deferred.start(Math.min(stepBytes, bytes / 2));
+        ByteBuffer start = deferred.start(Math.min(Header.MAX_BYTES, bytes / 2));
         if (start.hasRemaining() && transport.read(start) < 0) {
             throw new EOFException();
         }
         isReadingAhead = start.hasRemaining();
-        boolean hasNewHeader = sender == null && identify(start, start.position());
-        if (state == State.SUSPENDED ? !isReadingAhead : hasNewHeader && state == State.QUEUED && !lease.isGranted()) {
-            // The header has shown the request's use and its sender's place, or a suspended upload continues.
-            state = State.QUEUED;
+        if (sender == null && identify(start, start.position()) && state == State.QUEUED && !lease.isGranted()) {
+            // The header has shown the request's use and its sender's place.
             lease = lease.renew(use());
         }
     }
@@ -320,48 +311,12 @@ final class Receive extends Transfer implements Pool.Holder {
                 adopt();
             }
             advance();
-            if (lease != null && (isReadingAhead || !(Boolean) Members.get(channel, "isMuted"))) {
-                watchProgress(incoming, buffer);
-            }
-        }
-    }
-
-    private void watchProgress(Object incoming, ByteBuffer buffer) throws ReflectiveOperationException {
-        int ownWaits = state == State.QUEUED && !lease.isGranted() ? 1 : 0;
-        int position = buffer == null ? activePosition : buffer.position();
-        if (hasStalled(position, PROGRESS_STEPS * stepBytes, STALL_TICKS) && pool.waitingCount() > ownWaits) {
-            disconnect(channel, budget.disconnects, sender());
-        } else if (buffer != null && kept == null && !poller.isFetcher && isIdle(position) && pool.waitingCount() > 0) {
-            suspend(incoming, buffer);
         }
     }
 
     private boolean isComplete() throws ReflectiveOperationException {
         Object incoming = networkReceive.get();
         return incoming == null || Members.get(channel, "receive") != incoming;
-    }
-
-    /** A whole poll must follow the idle time, so a peer is not blamed for a pause of this thread. */
-    private boolean isIdle(int position) {
-        if (position - activePosition >= stepBytes) {
-            activePosition = position;
-            activeNs = System.nanoTime();
-        }
-        boolean hasPolled = wasIdle;
-        wasIdle = System.nanoTime() - activeNs >= IDLE_NS;
-        return wasIdle && hasPolled;
-    }
-
-    /** Returns the buffer until the peer sends again, so that the timeouts of several stalled uploads run at the same time. */
-    private void suspend(Object incoming, ByteBuffer buffer) throws ReflectiveOperationException {
-        int keptBytes = buffer.position() + Math.min(stepBytes, buffer.remaining() / 2);
-        kept = pool.trySuspend(this, keptBytes);
-        if (kept != null) {
-            DeferredPool.of(incoming, channel).deallocate(incoming, buffer, keptBytes);
-            state = State.SUSPENDED;
-            isReadingAhead = true;
-            lease.release();
-        }
     }
 
     @Override
@@ -376,9 +331,6 @@ final class Receive extends Transfer implements Pool.Holder {
             lease.release();
         } else if (lease != null) {
             lease.abandon();
-        }
-        if (kept != null) {
-            kept.release();
         }
     }
 

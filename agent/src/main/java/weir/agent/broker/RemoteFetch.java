@@ -7,10 +7,8 @@ import weir.agent.core.Members;
 
 /** A Fetch request with remote reads, until its response has been sent or its connection is closed. */
 final class RemoteFetch extends Transfer {
-    /** This is longer than for an upload, because a healthy consumer may not read between two polls. */
-    private static final int STALL_TICKS = 15;
     final Object connectionId;
-    private final String sender;
+    final String sender;
     private final List<RemoteRead> reads = new ArrayList<>();
     private volatile boolean isOver;
 
@@ -31,21 +29,10 @@ final class RemoteFetch extends Transfer {
     }
 
     @Override
-    String sender() {
-        return sender;
-    }
-
-    @Override
     void inspect() throws ReflectiveOperationException {
         Object channel = poller.channels.get(connectionId);
         if (channel == null || !isResponsePending(channel)) {
             end();
-            return;
-        }
-        Object send = Members.first(Members.get(channel, "send"), "send");
-        Number position = (Number) Members.first(send, "totalWritten", "remaining");
-        if (position != null && hasStalled(position.longValue(), PROGRESS_BYTES, STALL_TICKS) && pool.waitingCount() > 0) {
-            disconnect(channel, traffic.budget.disconnects, sender);
         }
     }
 

@@ -127,7 +127,7 @@ final class RemoteRead implements Pool.Holder {
     private boolean tryLease(long bytes) {
         release();
         if (mayWait) {
-            least = pool.request(this, batchBytes > Budget.SMALL_BYTES ? Pool.Use.LARGE_READ : Pool.Use.SMALL_READ, bytes);
+            least = traffic.budget.request(pool, this, batchBytes > Budget.SMALL_BYTES ? Pool.Use.LARGE_READ : Pool.Use.SMALL_READ, bytes);
             long beganNs = System.nanoTime();
             while (!least.isGranted() && isWorthWaiting(System.nanoTime() - beganNs)) {
                 LockSupport.parkNanos(pool, TURN_NS);
@@ -185,7 +185,7 @@ final class RemoteRead implements Pool.Holder {
 
     @Override
     public String sender() {
-        return fetch != null ? fetch.sender() : Senders.of(API, null, null, null);
+        return fetch != null ? fetch.sender : Senders.of(API, null, null, null);
     }
 
     /** A connection keeps its place until one of its reads is in time. */

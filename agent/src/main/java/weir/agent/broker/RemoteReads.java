@@ -27,7 +27,7 @@ final class RemoteReads {
             RemoteRead known = submitted.remove(self);
             currentRead.set(known != null ? known : new RemoteRead(traffic, null, true));
         } else if (hook == Hook.REMOTE_SEARCH) {
-            currentSearch.set(new RemoteSearch(traffic.budget.clients));
+            currentSearch.set(new RemoteSearch(traffic.budget));
         } else if (search != null && hook == Hook.REMOTE_BATCH) {
             search.awaitBatch(bytes);
         } else if (search != null && hook == Hook.REMOTE_SEARCH_END) {

@@ -11,23 +11,23 @@ import weir.agent.hook.Refusal;
 final class RemoteSearch implements Pool.Holder {
     private static final String API = "REMOTE_SEARCH";
     private final Thread thread = Thread.currentThread();
-    private final Pool pool;
+    private final Budget budget;
     private Pool.Lease lease;
 
-    RemoteSearch(Pool pool) {
-        this.pool = pool;
+    RemoteSearch(Budget budget) {
+        this.budget = budget;
     }
 
     /** Kafka has dropped the previous batch. It interrupts a search that has expired, which then fails. */
     void awaitBatch(int bytes) {
         release();
         if (bytes > Budget.SMALL_BYTES) {
-            lease = pool.request(this, Pool.Use.SEARCH, bytes);
+            lease = budget.request(budget.clients, this, Pool.Use.SEARCH, bytes);
             while (!lease.isGranted()) {
                 if (thread.isInterrupted()) {
                     throw new Refusal(new CancellationException("the search was interrupted while it waited for weir-agent's pool"));
                 }
-                LockSupport.park(pool);
+                LockSupport.park(budget.clients);
             }
         }
     }

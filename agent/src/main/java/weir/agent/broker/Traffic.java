@@ -19,15 +19,12 @@ final class Traffic implements Handler {
     /** The key is the connection id of a request, or the thread of a replica fetcher. */
     final Map<Object, Receive> receives = new ConcurrentHashMap<>();
     volatile Table table = Table.OFF;
-    /** Seconds in which the JVM has run. A pause of the garbage collector counts as at most one. */
-    volatile long ticks;
     private final Map<Thread, Poller> pollers = new ConcurrentHashMap<>();
     /** A ThreadLocal would keep a request's buffer alive after a detach. */
     private final Map<Thread, Handling> handlers = new ConcurrentHashMap<>();
     private final RemoteReads remote = new RemoteReads(this);
 
     void tick() throws ReflectiveOperationException {
-        ticks++;
         for (Map.Entry<Thread, Poller> poller : pollers.entrySet()) {
             boolean isAlive = poller.getKey().isAlive();
             for (Transfer transfer : poller.getValue().transfers) {

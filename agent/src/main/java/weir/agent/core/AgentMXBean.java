@@ -16,7 +16,7 @@ public interface AgentMXBean {
     /** The rows of the status, with the largest request first. */
     List<String> getLargestRequests();
 
-    /** The size of each of the two pools, or 0 if the option heap is off. */
+    /** The size of the pools, or 0 if the option heap is off. */
     long getHeapLimitBytes();
 
     /** The sum of both pools. */
@@ -28,7 +28,7 @@ public interface AgentMXBean {
     /** The rows of the status: each pool, who holds its bytes, and who waits. */
     List<String> getHeapRows();
 
-    /** The limit that an application's consumers and producers share, or 0 if the option memory is off. */
+    /** An application's present limit, or 0 if the option memory is off. */
     long getMemoryLimitBytes();
 
     /** What Kafka's own consumers hold in the heap. */
@@ -40,7 +40,7 @@ public interface AgentMXBean {
     /** What the native consumers of weir-consumer.jar hold. */
     long getNativeBytes();
 
-    /** The buffers that the producers use or cache. */
+    /** The buffers that the producers use or cache, while an explicit size limits them. */
     long getProducerBytes();
 
     /** The number of times that a producer has had to wait for the limit. */

@@ -79,12 +79,12 @@ final class Bean implements AgentMXBean {
 
     @Override
     public long getHeapHeldBytes() {
-        return heap.budget().clients.heldBytes() + heap.budget().replicas.heldBytes();
+        return heap.budget().heldBytes();
     }
 
     @Override
     public int getHeapWaiting() {
-        return heap.budget().clients.waitingCount() + heap.budget().replicas.waitingCount();
+        return heap.budget().waitingCount();
     }
 
     @Override

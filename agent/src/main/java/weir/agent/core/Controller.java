@@ -49,7 +49,7 @@ public final class Controller implements Consumer<String> {
         heap = new HeapPart(traffic);
         consumers = new SoftLimitPart(jvm, limit);
         producers = new ProducersPart(jvm, limit);
-        guard = new GuardPart(jvm, limit, () -> consumers.countedBytes() + producers.heldBytes(), producers::dropCaches);
+        guard = new GuardPart(limit, consumers::countedBytes);
         kafkaParts = Arrays.asList(requests, heap, new SizesPart(jvm, broker, heap::budget),
             new MemoryPart(limit, broker::runs, () -> heap.budget().limitBytes()), consumers, producers, guard, new WrongPortPart(jvm));
         parts.add(window);

@@ -1,27 +1,25 @@
 package weir.agent.core;
 
 import java.util.Locale;
-import java.util.concurrent.TimeUnit;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
 /** Parses the agent's options, such as {@code memory=auto,requests=off}. */
 public final class Options {
-    public static final long DEFAULT_HOLD_MS = TimeUnit.MINUTES.toMillis(5);
     /** Two such windows hold the 128 KiB that java.net.Socket transfers at a time. */
     public static final int MIN_WINDOW_BYTES = 64 << 10;
     public static final long MIN_MEMORY_BYTES = 2 << 20;
+    private static final long AUTO = -1;
     private static final long MAX_LIMIT_BYTES = 1L << 40;
     private static final Pattern SIZE = Pattern.compile("(?i)\\+?0*([0-9]{1,19})\\p{IsWhite_Space}*(?:b|([kmgt])(ib|b)?)?");
     private static final Pattern DURATION = Pattern.compile("([0-9]{1,6})([smh])");
     private boolean setsWindow;
     private int windowBytes = 1 << 20;
     private int requestBytes = 1 << 20;
+    /** Each limit is a size, {@link #AUTO}, or 0 for off. */
     private long heapBytes;
     private long memoryBytes;
-    private long holdMs = DEFAULT_HOLD_MS;
-    private boolean isHeapAuto;
-    private boolean isMemoryAuto;
+    private long holdMs;
 
     /** Throws an IllegalArgumentException that names the wrong option. */
     public Options(String text) {
@@ -32,9 +30,7 @@ public final class Options {
     Options(String text, Options running) {
         if (running != null) {
             heapBytes = running.heapBytes;
-            isHeapAuto = running.isHeapAuto;
             memoryBytes = running.memoryBytes;
-            isMemoryAuto = running.isMemoryAuto;
             holdMs = running.holdMs;
         }
         boolean setsHeap = false;
@@ -46,12 +42,9 @@ public final class Options {
                 requestBytes = (int) size(option, 1 << 10, 1 << 30);
             } else if (option.startsWith("heap=")) {
                 setsHeap = true;
-                isHeapAuto = false;
                 heapBytes = size(option, 1 << 20, MAX_LIMIT_BYTES);
             } else if (option.startsWith("memory=")) {
-                isMemoryAuto = option.equals("memory=auto");
-                isHeapAuto = isMemoryAuto && !setsHeap;
-                memoryBytes = isMemoryAuto ? autoBytes() : size(option, MIN_MEMORY_BYTES, MAX_LIMIT_BYTES);
+                memoryBytes = option.equals("memory=auto") ? AUTO : size(option, MIN_MEMORY_BYTES, MAX_LIMIT_BYTES);
                 heapBytes = setsHeap ? heapBytes : memoryBytes;
             } else if (option.startsWith("hold=")) {
                 holdMs = option.equals("hold=off") ? 0 : durationMs(option);
@@ -79,24 +72,24 @@ public final class Options {
 
     /** The limit on a broker's large requests and remote reads, or 0 for none. */
     public long heapBytes() {
-        return heapBytes;
+        return orQuarterOfHeap(heapBytes);
     }
 
     /** Whether a broker's limit follows its free heap. {@link #heapBytes} then applies only until a broker runs. */
     public boolean isHeapAuto() {
-        return isHeapAuto;
+        return heapBytes == AUTO;
     }
 
     public boolean isMemoryAuto() {
-        return isMemoryAuto;
+        return memoryBytes == AUTO;
     }
 
-    /** The limit that an application's consumers and producers share, or 0 for none. It also sets {@link #heapBytes}. */
+    /** An application's limit, or 0 for none. Under auto, this is only the limit of the native consumers. */
     public long memoryBytes() {
-        return memoryBytes;
+        return orQuarterOfHeap(memoryBytes);
     }
 
-    /** How long the guard holds an application's consumers while it frees nothing, or 0 for no guard. */
+    /** The longest time for which the guard holds an application's consumers, or 0 for no guard. */
     public long holdMs() {
         return holdMs;
     }
@@ -116,8 +109,8 @@ public final class Options {
         return number >= 0 && number <= Long.MAX_VALUE / unitBytes ? number * unitBytes : -1;
     }
 
-    private static long autoBytes() {
-        return Math.max(MIN_MEMORY_BYTES, Math.min(MAX_LIMIT_BYTES, Runtime.getRuntime().maxMemory() / 4));
+    private static long orQuarterOfHeap(long bytes) {
+        return bytes != AUTO ? bytes : Math.max(MIN_MEMORY_BYTES, Math.min(MAX_LIMIT_BYTES, Runtime.getRuntime().maxMemory() / 4));
     }
 
     private static long size(String option, long minBytes, long maxBytes) {

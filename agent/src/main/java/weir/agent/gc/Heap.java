@@ -8,6 +8,7 @@ import java.lang.management.MemoryType;
 import java.lang.management.MemoryUsage;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
 
@@ -15,7 +16,10 @@ import java.util.Map;
 public final class Heap {
     /** These stop the application and leave no garbage. */
     private static final List<String> FULL_COLLECTORS = Arrays.asList("MarkSweepCompact", "PS MarkSweep", "G1 Old Generation");
+    private static final Comparator<Sample> BY_END = Comparator.<Sample>comparingLong(it -> it.endMs).thenComparing(it -> it.isFull);
 
+    /** Whether the application allocates during every collection, as with ZGC. The heap can then fill up before a cycle ends. */
+    public final boolean isConcurrent;
     private final List<GarbageCollectorMXBean> collectors = new ArrayList<>(ManagementFactory.getGarbageCollectorMXBeans());
     private final List<MemoryPoolMXBean> pools = new ArrayList<>(ManagementFactory.getMemoryPoolMXBeans());
     private final long[] counts;
@@ -26,18 +30,8 @@ public final class Heap {
         // These count pauses within a concurrent cycle, which leave the young garbage in place.
         collectors.removeIf(collector -> collector.getName().endsWith(" Pauses") || collector.getName().equals("G1 Concurrent GC"));
         pools.removeIf(pool -> pool.getType() != MemoryType.HEAP);
+        isConcurrent = collectors.stream().anyMatch(collector -> collector.getName().endsWith(" Cycles"));
         counts = collectors.stream().mapToLong(GarbageCollectorMXBean::getCollectionCount).toArray();
-    }
-
-    /** Whether the application allocates during every collection, as with ZGC. The heap can then fill up before a cycle ends. */
-    public boolean isConcurrent() {
-        return collectors.stream().anyMatch(collector -> collector.getName().endsWith(" Cycles"));
-    }
-
-    /** -Xmx. Runtime.maxMemory leaves out a survivor space. */
-    public static long maxBytes() {
-        String bytes = Collector.option("MaxHeapSize");
-        return bytes.isEmpty() ? Runtime.getRuntime().maxMemory() : Long.parseLong(bytes);
     }
 
     /** What can stay live. A full collection leaves nothing in a survivor space, and the parallel collector resizes those. */
@@ -48,21 +42,27 @@ public final class Heap {
         }
         bytes = bytes == 0 ? Runtime.getRuntime().maxMemory() : Math.min(bytes, Runtime.getRuntime().maxMemory());
         // A concurrent collector frees nothing without free pages to copy to.
-        return isConcurrent() ? bytes - Math.min(bytes / 8, (16 << 20) + bytes / 32) : bytes;
+        return isConcurrent ? bytes - Math.min(bytes / 8, (16 << 20) + bytes / 32) : bytes;
+    }
+
+    /** The last collection of each collector that has run since the last call, with the latest at the end. */
+    public List<Sample> takeSamples() {
+        List<Sample> samples = new ArrayList<>();
+        for (int index = 0; index < counts.length; index++) {
+            long count = collectors.get(index).getCollectionCount();
+            if (count != counts[index]) {
+                samples.add(new Sample(collectors.get(index)));
+                counts[index] = count;
+            }
+        }
+        samples.sort(BY_END);
+        return samples;
     }
 
     /** The latest collection since the last call, or null. */
     public Sample takeSample() {
-        Sample latest = null;
-        for (int index = 0; index < counts.length; index++) {
-            long count = collectors.get(index).getCollectionCount();
-            if (count != counts[index]) {
-                Sample sample = new Sample(collectors.get(index));
-                latest = latest == null || sample.endMs > latest.endMs || sample.endMs == latest.endMs && sample.isFull ? sample : latest;
-                counts[index] = count;
-            }
-        }
-        return latest;
+        List<Sample> samples = takeSamples();
+        return samples.isEmpty() ? null : samples.get(samples.size() - 1);
     }
 
     /** As {@link #takeSample}, but it also returns a collection from before this object was created. */
@@ -71,8 +71,8 @@ public final class Heap {
         return takeSample();
     }
 
-    /** Returns whether a collection has run that leaves no garbage. Flags can disable System.gc, or make it concurrent. */
-    public boolean collectFully() {
+    /** Leaves no garbage. Flags can disable System.gc, or make it concurrent. */
+    public void collectFully() {
         // A concurrent cycle can take many times as long as a full collection, and its time would be lost for the budget.
         isExplicitFull = isExplicitFull != null ? isExplicitFull : !Collector.option("ExplicitGCInvokesConcurrent").equals("true");
         if (isExplicitFull) {
@@ -80,7 +80,9 @@ public final class Heap {
             System.gc();
             isExplicitFull = fullCount() != before;
         }
-        return isExplicitFull || Collector.collectFully();
+        if (!isExplicitFull) {
+            Collector.collectFully();
+        }
     }
 
     private long fullCount() {

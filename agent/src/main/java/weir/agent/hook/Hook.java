@@ -105,9 +105,7 @@ public enum Hook {
     /** The value is the decompressed bytes after which a consumer's poll ends, as a Long. */
     GRANT(Feature.GUARD),
     /** A consumer's poll has returned records of this number of bytes. */
-    DELIVERED(Feature.GUARD),
-    /** A producer is about to allocate a batch, whose size is the number. */
-    PRODUCING(Feature.GUARD);
+    DELIVERED(Feature.GUARD);
 
     public final Feature feature;
 

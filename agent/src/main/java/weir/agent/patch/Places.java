@@ -92,8 +92,7 @@ public final class Places {
             in(NETWORK + "Selector").patch("poll\\(J\\)V", after("put outOfMemory", Hook.SELECTOR_UNMUTED).withThis()),
             in(NETWORK + "NetworkReceive").reads("memoryPool", "buffer", "requestedBufferSize").patch("readFrom\\(L.*",
                 before("get memoryPool", Hook.RECEIVE).with(THIS, local(1)).number(field("requestedBufferSize", "I"))),
-            in(NETWORK + "KafkaChannel").reads("id", "receive", "send", "selectionKey", "principal", "mute", "maybeUnmute", "isMuted",
-                "muteState"),
+            in(NETWORK + "KafkaChannel").reads("id", "receive", "selectionKey", "principal", "mute", "maybeUnmute", "muteState"),
             in(NETWORK + "KafkaChannel$ChannelMuteState").reads("MUTED_AND_RESPONSE_PENDING"),
             in("kafka/network/RequestChannel$Request", "org/apache/kafka/network/Request").reads("context", "bodyAndSize", "processor"),
             in(COMMON + "requests/RequestContext").reads("header", "connectionId"),
@@ -111,10 +110,7 @@ public final class Places {
             in(LOG + "FetchDataInfo").onlyIf(tiers).reads("empty"),
             in("kafka/server/KafkaApis").onlyIf(tiers).reads("requestChannel"),
             in("kafka/network/RequestChannel").onlyIf(tiers).reads("processors"),
-            in(PROCESSOR).onlyIf(tiers).reads("thread"),
-            in(NETWORK + "NetworkSend").onlyIf(tiers).reads("send"),
-            in(NETWORK + "ByteBufferSend").onlyIf(tiers).reads("remaining"),
-            in(record("MultiRecordsSend")).onlyIf(tiers).reads("totalWritten"));
+            in(PROCESSOR).onlyIf(tiers).reads("thread"));
     }
 
     /** Each check works without the others. Where a release checks max.decompressed.message.bytes, these places follow that check. */

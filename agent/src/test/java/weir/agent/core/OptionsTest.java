@@ -36,7 +36,7 @@ final class OptionsTest {
 
     @Test
     void holdIsATimeOrOffAndStaysUntilItIsNamed() {
-        assert new Options("memory=auto").holdMs() == 300_000 && new Options("hold=off").holdMs() == 0;
+        assert new Options("memory=auto").holdMs() == 0 && new Options("hold=off").holdMs() == 0;
         assert new Options("hold=10s").holdMs() == 10_000 && new Options("hold=999999h").holdMs() == 999_999 * 3_600_000L;
         assert new Options("memory=auto", new Options("hold=2m")).holdMs() == 120_000;
         for (String text : new String[] {"hold", "hold=", "hold=10", "hold=0s", "hold=-1s", "hold=1.5m", "hold=5MiB", "hold=9999999h"}) {

@@ -36,7 +36,7 @@ class PlacesTest {
                 withoutRow.remove(call.end);
             });
         }
-        assertEquals(EnumSet.of(Hook.DIRECT_SHORTAGE, Hook.READ, Hook.GRANT, Hook.DELIVERED, Hook.PRODUCING), withoutRow);
+        assertEquals(EnumSet.of(Hook.DIRECT_SHORTAGE, Hook.READ, Hook.GRANT, Hook.DELIVERED), withoutRow);
     }
 
     @ParameterizedTest

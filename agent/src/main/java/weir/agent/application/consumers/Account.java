@@ -48,9 +48,11 @@ final class Account {
     long recordBytes;
     /** What the first fetches that are in flight might return. */
     long probeBytes;
-    /** Whether the application has ever paused some partitions while it read others. Each may then keep its records for long. */
-    boolean pauses;
 
+    /** Whether the application has ever paused some partitions while it read others. Each may then keep a whole response for long. */
+    private boolean pauses;
+    /** The partitions that are paused now. */
+    private int pausedCount;
     private final Request.Settings settings;
     private final Map<Object, Partition> partitions = new HashMap<>();
     private final Map<Integer, Stream> streams = new HashMap<>();
@@ -96,6 +98,11 @@ final class Account {
         long largestBytes = partitions.values().stream().mapToLong(partition -> partition.batchBytes).max().orElse(0);
         long readerBytes = SUFFICIENT_BATCHES * Math.max(largestBytes, blockBytes) + (isCompressed ? SUFFICIENT_DECOMPRESSOR_BYTES : 0);
         return readerBytes * (1 + (pauses ? partitions.size() : 0)) + recordBytes;
+    }
+
+    void notePaused(int count) {
+        pausedCount = count;
+        pauses |= count > 0;
     }
 
     void assign(Set<?> assigned) {
@@ -259,7 +266,9 @@ final class Account {
         long partBytes = pauses ? Math.min(evenBytes, spareBytes - evenBytes / 2) : evenBytes;
         long grownBytes = (Math.min(maxBytes, partBytes * backlog.size()) - batchBytes) / (stream.maxServed + 1L);
         boolean takesFreeBytes = pauses && grownBytes <= evenBytes;
-        long budgetBytes = Math.min(maxBytes, takesFreeBytes ? Math.max(freeBytes, share.guaranteedBytes) : evenBytes * backlog.size());
+        // One paused partition keeps a whole response, so each response leaves room for the next.
+        long keepableBytes = Math.max(freeBytes / 2, share.guaranteedBytes / Math.max(1, pausedCount));
+        long budgetBytes = Math.min(maxBytes, takesFreeBytes ? keepableBytes : evenBytes * backlog.size());
         long turnBytes = Math.min(budgetBytes, Math.max(evenBytes, TURN_BATCHES * batchBytes));
 
         // The response ends after a whole turn. Otherwise the same partitions could get the remainder each time.

@@ -38,10 +38,11 @@ final class Fetchers {
         return level.name().equals("READ_COMMITTED") ? "lastStableOffset" : "highWatermark";
     }
 
-    static boolean pausesSome(Object fetcher) throws ReflectiveOperationException {
+    /** It is 0 while all partitions are paused, because nothing is fetched then. */
+    static int pausedCount(Object fetcher) throws ReflectiveOperationException {
         Object subscriptions = subscriptions(fetcher);
         int paused = ((Set<?>) Members.get(subscriptions, "pausedPartitions")).size();
-        return paused > 0 && paused < (Integer) Members.get(subscriptions, "numAssignedPartitions");
+        return paused < (Integer) Members.get(subscriptions, "numAssignedPartitions") ? paused : 0;
     }
 
     /** It takes no lock of the consumer, because another consumer's thread asks. */
@@ -175,19 +176,6 @@ final class Fetchers {
     static ByteBuffer records(Object partitionData) throws ReflectiveOperationException {
         Object records = Members.get(partitionData, "records");
         return records == null ? NO_RECORDS : (ByteBuffer) Members.get(records, "buffer");
-    }
-
-    /** Gives a partition of a response its own copy of its records. */
-    static void split(Object partitionData) throws ReflectiveOperationException {
-        Object records = Members.get(partitionData, "records");
-        if (records != null) {
-            ByteBuffer slice = records(partitionData).duplicate();
-            byte[] bytes = new byte[slice.remaining()];
-            slice.get(bytes);
-            Object copy = records.getClass().getMethod("readableRecords", ByteBuffer.class).invoke(null, ByteBuffer.wrap(bytes));
-            Object message = orSelf(partitionData, "partitionResponse");
-            Members.set(message, message == partitionData ? "records" : "recordSet", copy);
-        }
     }
 
     /** Logs with the consumer's own logger, which adds its client id. */

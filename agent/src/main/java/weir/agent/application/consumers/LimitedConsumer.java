@@ -206,9 +206,9 @@ final class LimitedConsumer {
         Object id = Members.get(subscriptions, "assignmentId");
         Set<?> assigned = id.equals(assignmentId) ? null : (Set<?>) Members.get(subscriptions, "assignedPartitions");
         assignmentId = id;
-        boolean pauses = account.pauses || Fetchers.pausesSome(fetcher);
+        int pausedCount = Fetchers.pausedCount(fetcher);
         synchronized (shares) {
-            account.pauses = pauses;
+            account.notePaused(pausedCount);
             if (assigned != null) {
                 account.assign(assigned);
             }
@@ -225,10 +225,6 @@ final class LimitedConsumer {
             result.partition = partition.getKey();
             result.endOffset = (Long) Members.get(partition.getValue(), endOffsetName);
             results.add(result);
-            // Otherwise one paused partition would keep the consumed records of all others.
-            if (account.pauses && partitions.size() > 1) {
-                Fetchers.split(partition.getValue());
-            }
         }
         synchronized (shares) {
             account.receive(broker, results, Clock.nowMs());

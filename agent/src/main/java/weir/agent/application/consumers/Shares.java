@@ -129,7 +129,7 @@ final class Shares {
         long idleBytes;
         /** For first fetches from brokers, whose batches may have any size. */
         long probeBytes;
-        /** For one response, which is on the heap twice while it is split. */
+        /** For one response, which stays on the heap until all its partitions have been read. */
         long responseBytes;
     }
 }

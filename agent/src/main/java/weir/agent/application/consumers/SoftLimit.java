@@ -38,6 +38,9 @@ final class SoftLimit implements Handler {
     }
 
     void rebalance() {
+        if (!consumers.isEmpty()) {
+            shared.followHeap(this::countedBytes);
+        }
         synchronized (shares) {
             long bytes = shared.settingBytes();
             shares.isAuto = shared.isAuto();
@@ -67,6 +70,7 @@ final class SoftLimit implements Handler {
             }
         } else if (hook == Hook.REQUESTS && !((Map<?, ?>) value).isEmpty() && !consumers.containsKey(key)) {
             consumers.put(key, new LimitedConsumer(shares, caller));
+            rebalance();
             Fetchers.log(caller, "info", "Lowering fetch sizes to a share of memory=" + (shared.isAuto() ? "auto" : shared.bytes())
                 + ", a soft limit for all consumers");
         }

@@ -1,12 +1,15 @@
 package weir.agent.application.memory;
 
-/** Measures by how much the heap has grown between its last collections, for each byte that has passed through the clients. It is pure. */
+/** Measures by how much the heap has grown between its last collections, for each byte that the consumers have delivered. It is pure. */
 final class Growth {
-    /** It applies until the first collection. Parsed records can take about ten times their size. */
-    static final int MAX_FACTOR = 16;
+    /** It applies until the first measurement. Parsed records can take about ten times their size. */
+    private static final int MAX_FACTOR = 16;
 
     private long collectedBytes;
     private long passedBytes;
+    private long lastPollBytes;
+    /** The application may not have parsed the last poll before a collection yet. */
+    private long unparsedBytes;
     /** Each collection halves these sums. */
     private double earlierGrownBytes;
     private double earlierPassedBytes;
@@ -18,14 +21,19 @@ final class Growth {
 
     void passed(long bytes) {
         passedBytes += bytes;
+        lastPollBytes = bytes;
     }
 
-    void collected(long bytes) {
+    /** An application that also frees records hides how large they are. So once it {@code keepsRecords}, the factor never falls. */
+    void collected(long bytes, boolean keepsRecords) {
         earlierGrownBytes = earlierGrownBytes / 2 + Math.max(0, bytes - collectedBytes);
         earlierPassedBytes = earlierPassedBytes / 2 + passedBytes;
-        // Twice the measured growth leaves a reserve for records that grow more than the last ones.
-        factor = earlierPassedBytes < 1 ? MAX_FACTOR : Math.min(MAX_FACTOR, 2 * earlierGrownBytes / earlierPassedBytes);
+        if (passedBytes > 0) {
+            // Twice the measured growth leaves a reserve for records that grow more than the last ones.
+            factor = Math.max(keepsRecords ? factor : 0, Math.min(MAX_FACTOR, 2 * earlierGrownBytes / earlierPassedBytes));
+        }
         collectedBytes = bytes;
+        unparsedBytes = Math.min(passedBytes, lastPollBytes);
         passedBytes = 0;
     }
 
@@ -36,7 +44,7 @@ final class Growth {
 
     /** The used heap without what has been garbage so far. */
     long keptBytes(long usedBytes) {
-        return Math.min(usedBytes, collectedBytes + (long) (factor * passedBytes));
+        return Math.min(usedBytes, collectedBytes + (long) (factor * (unparsedBytes + passedBytes)));
     }
 
     /** The bytes of records that fit in {@code freeBytes}. */

@@ -1,7 +1,9 @@
 package weir.agent.application.memory;
 
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Paths;
 import java.util.function.LongSupplier;
-import weir.agent.application.HeapWarning;
 import weir.agent.core.Clock;
 import weir.agent.gc.Collector;
 import weir.agent.gc.Heap;
@@ -9,96 +11,78 @@ import weir.agent.hook.Handler;
 import weir.agent.hook.Hook;
 
 /**
- * Applies the {@link HeapPolicy} to this JVM's heap. A forced collection runs on the thread that needs its result, so a poll is late and
+ * Applies the {@link HoldPolicy} to this JVM's heap. A forced collection runs on the thread that needs its result, so a poll is late and
  * not empty. Its lock is held meanwhile, which costs nothing because the collection stops all threads.
  */
 final class Guard implements Handler {
-    /** A measurement calls the JVM several times. Small polls and batches share one, for this time or for this part of the heap. */
-    private static final long MEASUREMENT_MS = 10;
-    private static final int MEASUREMENTS_PER_HEAP = 1024;
-
+    final long maxHoldMs;
     private final Limit limit;
-    private final LongSupplier clientBytes;
-    private final Runnable beforeCollection;
-    private final SoftReferences softReferences;
-    private final long maxHoldMs;
+    private final LongSupplier fetchedBytes;
+    /** It is null until the first poll or status, because the management classes must not be loaded at the JVM's startup. */
     private Heap heap;
-    /** It is null until a client runs, because the application may load its caches before that. */
-    private HeapPolicy policy;
-    private long usedBytes;
-    private long measuredMs;
-    private long unmeasuredBytes;
-    private boolean hasHeld;
+    /** It is null until the first poll, and with a collector that cannot measure the heap. */
+    private HoldPolicy policy;
+    private long grantedBytes = Long.MAX_VALUE;
     private boolean hasWarned;
 
-    Guard(Limit limit, LongSupplier clientBytes, Runnable beforeCollection, SoftReferences softReferences, long maxHoldMs) {
+    Guard(Limit limit, LongSupplier fetchedBytes, long maxHoldMs) {
         this.limit = limit;
-        this.clientBytes = clientBytes;
-        this.beforeCollection = beforeCollection;
-        this.softReferences = softReferences;
+        this.fetchedBytes = fetchedBytes;
         this.maxHoldMs = maxHoldMs;
     }
 
     @Override
     public synchronized Object handle(Hook hook, Object value, long bytes, Object consumer, Object argument) {
-        if (policy == null) {
-            long holdMs = canMeasure() ? maxHoldMs : 0;
-            policy = new HeapPolicy(Heap.maxBytes(), heap.capacityBytes(), Collector.usedBytes(), holdMs);
-            measure();
+        if (policy == null && !canMeasure()) {
+            return value;
+        } else if (policy == null) {
+            policy = new HoldPolicy(heap.capacityBytes(), Collector.usedBytes(), maxHoldMs);
         }
-        unmeasuredBytes += bytes;
         if (hook == Hook.DELIVERED) {
             policy.delivered(bytes);
             return value;
-        } else if (hook == Hook.PRODUCING) {
-            policy.produced(bytes);
         }
         try {
-            if (unmeasuredBytes >= policy.capacityBytes() / MEASUREMENTS_PER_HEAP || Clock.nowMs() - measuredMs >= MEASUREMENT_MS) {
-                measure();
-            }
+            measure();
         } catch (OutOfMemoryError e) {
             // A hold must not end because the heap is too full to be measured.
         }
-        return hook == Hook.GRANT ? (Object) policy.grantBytes(usedBytes, measuredMs) : value;
+        return grantedBytes;
     }
 
-    /** Runs on the agent's thread, which prints the warnings. It also measures for the producers that are waiting. */
+    /** Runs on the agent's thread. It prints outside the lock, because the application may send its standard error to Kafka. */
     void tick() {
         String heapText;
-        boolean givesUp;
+        boolean hasTimedOut;
         synchronized (this) {
-            if (policy == null) {
+            if (isHolding()) {
+                measure();
+            }
+            if (heldMs() == 0) {
                 return;
             }
-            measure();
-            givesUp = policy.isHoldInVain(Clock.nowMs());
-            if (!givesUp && (hasWarned || heldMs() == 0)) {
-                return;
-            }
-            heapText = (policy.liveBytes() >> 20) + " of " + (policy.capacityBytes() >> 20) + " MiB after the last collection";
+            heapText = policy.heapText();
+            hasTimedOut = policy.hasTimedOut(Clock.nowMs());
         }
         if (!hasWarned) {
-            HeapWarning.print("the heap is nearly full of something other than fetches (" + heapText + "), probably of records that the "
+            warn("the heap is nearly full of something other than fetches (" + heapText + "), probably of records that the "
                 + "application keeps, so its consumers wait until it frees memory");
             hasWarned = true;
         }
-        if (givesUp) {
+        if (hasTimedOut) {
             // The warning comes first, because the heap may run out right after the hold.
-            HeapWarning.print("the application has freed no memory in " + maxHoldMs / 1000 + " s (" + heapText + "), so its clients "
-                + "continue without a limit, and the heap may run out");
-            giveUp();
+            warn("the heap has stayed full for " + maxHoldMs / 1000 + " s (" + heapText + "), so the consumers continue, and the heap "
+                + "may run out");
+            synchronized (this) {
+                policy.giveUp(Clock.nowMs());
+            }
         }
     }
 
     /** Whether this JVM's collector has full collections. */
     synchronized boolean canMeasure() {
         heap = heap == null ? new Heap() : heap;
-        return !heap.isConcurrent();
-    }
-
-    long maxHoldMs() {
-        return maxHoldMs;
+        return !heap.isConcurrent;
     }
 
     synchronized boolean isHolding() {
@@ -113,53 +97,44 @@ final class Guard implements Handler {
         return policy == null ? 0 : policy.collectionMs();
     }
 
-    /** Null until a client runs. */
+    /** Null until the first poll. */
     synchronized String row() {
-        return policy == null ? null : "collected bytes=" + policy.liveBytes() + " ceiling=" + policy.thresholdBytes() + " holding="
-            + policy.isHolding() + " held_ms=" + heldMs() + " forced=" + policy.collections() + " forced_ms=" + collectionMs()
-            + " given_up=" + policy.hasGivenUp();
+        return policy == null ? null : policy.row(Clock.nowMs());
     }
 
-    private synchronized void giveUp() {
-        if (policy.isHolding()) {
-            policy.giveUp(Clock.nowMs());
-            measure();
-        }
-    }
-
-    /** Passes the latest collection to the policy, and its limits to the clients. */
     private void measure() {
-        report(heap.takeSample(), false);
-        usedBytes = Collector.usedBytes();
-        if (policy.wantsCollection(usedBytes, limit.wantedBytes(), Clock.nowMs())) {
-            collect();
-        }
-        if (policy.isHolding() && !hasHeld) {
-            hasHeld = true;
-            softReferences.clearIn(this::collect);
-            policy.clearedSoftReferences();
-        }
-        measuredMs = Clock.nowMs();
-        limit.follow(policy.limitBytes(), policy.fetchLimitBytes(measuredMs));
-        unmeasuredBytes = 0;
-    }
-
-    private void collect() {
-        beforeCollection.run();
+        report();
         long startMs = Clock.nowMs();
-        boolean isFull;
-        try {
-            isFull = heap.collectFully();
-        } finally {
-            policy.forced(startMs, Clock.nowMs());
+        if (policy.wantsCollection(Collector.usedBytes(), startMs)) {
+            try {
+                heap.collectFully();
+            } finally {
+                policy.forced(startMs, Clock.nowMs());
+            }
+            report();
         }
-        report(heap.takeSample(), isFull);
-        usedBytes = Collector.usedBytes();
+        grantedBytes = policy.grantBytes(Collector.usedBytes(), Clock.nowMs());
+        limit.guardFetches(policy.fetchLimitBytes());
     }
 
-    private void report(Heap.Sample sample, boolean isForced) {
+    private void report() {
+        Heap.Sample sample = heap.takeSample();
         if (sample != null) {
-            policy.collected(sample.liveBytes, clientBytes.getAsLong(), isForced || sample.isFull, heap.capacityBytes(), Clock.nowMs());
+            policy.collected(sample.liveBytes, fetchedBytes.getAsLong(), heap.capacityBytes());
+        }
+    }
+
+    private static void warn(String text) {
+        System.err.println("weir-agent: " + text + "; to see what holds the heap, run: weir doctor capture --pid " + ownPid()
+            + " -o evidence && weir doctor evidence");
+    }
+
+    /** RuntimeMXBean.getName would look up the host's name. */
+    private static String ownPid() {
+        try {
+            return Files.readSymbolicLink(Paths.get("/proc/self")).toString();
+        } catch (IOException e) {
+            return "PID";
         }
     }
 }

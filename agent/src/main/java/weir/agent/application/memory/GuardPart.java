@@ -1,6 +1,5 @@
 package weir.agent.application.memory;
 
-import java.lang.instrument.Instrumentation;
 import java.util.List;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.LongSupplier;
@@ -11,24 +10,16 @@ import weir.agent.hook.Boundary;
 import weir.agent.hook.Feature;
 import weir.agent.hook.Hook;
 
-/** Turns the {@link Guard} on and off. For memory=auto, it also measures the heap while the guard holds nothing. */
+/** Turns the {@link Guard} on and off, with the option hold. */
 public final class GuardPart extends Part {
-    private final SoftReferences softReferences;
     private final Limit limit;
-    private final LongSupplier clientBytes;
-    private final Runnable beforeCollection;
+    private final LongSupplier fetchedBytes;
     private final AtomicReference<Guard> guard = new AtomicReference<>();
 
-    /**
-     * {@code clientBytes} is what the clients have in the heap. {@code beforeCollection} drops the buffers that Kafka only caches, which
-     * would otherwise count as kept records.
-     */
-    public GuardPart(Instrumentation jvm, Limit limit, LongSupplier clientBytes, Runnable beforeCollection) {
+    public GuardPart(Limit limit, LongSupplier fetchedBytes) {
         super("guard");
-        softReferences = new SoftReferences(jvm);
         this.limit = limit;
-        this.clientBytes = clientBytes;
-        this.beforeCollection = beforeCollection;
+        this.fetchedBytes = fetchedBytes;
     }
 
     public boolean isHolding() {
@@ -48,13 +39,16 @@ public final class GuardPart extends Part {
 
     @Override
     protected boolean isWanted(Options options) {
-        return limit.bytes() > 0 && (limit.isAuto() || options.holdMs() > 0);
+        return options.holdMs() > 0;
     }
 
     @Override
     protected void start(Options options) {
-        if (guard.get() == null || guard.get().maxHoldMs() != options.holdMs()) {
-            guard.set(new Guard(limit, clientBytes, beforeCollection, softReferences, options.holdMs()));
+        if (limit.bytes() == 0) {
+            stop();
+            print(state());
+        } else if (guard.get() == null || guard.get().maxHoldMs != options.holdMs()) {
+            guard.set(new Guard(limit, fetchedBytes, options.holdMs()));
             Boundary.of(Feature.GUARD).open(guard.get());
             MemoryProbe.active = new GuardedProbe();
         }
@@ -64,15 +58,15 @@ public final class GuardPart extends Part {
     protected void stop() {
         MemoryProbe.active = new MemoryProbe();
         Boundary.of(Feature.GUARD).close();
-        limit.follow(Long.MAX_VALUE, Long.MAX_VALUE);
+        limit.guardFetches(Long.MAX_VALUE);
         guard.set(null);
     }
 
     @Override
     protected String state() {
         Guard active = guard.get();
-        if (active == null || active.maxHoldMs() == 0) {
-            return "off";
+        if (active == null) {
+            return "off, because it needs the option memory in an application";
         } else if (!active.canMeasure()) {
             return "off, because this collector cannot measure the heap within 5 % of the time; G1, Parallel and Serial can";
         }
@@ -81,7 +75,9 @@ public final class GuardPart extends Part {
 
     @Override
     protected void tick() {
-        guard.get().tick();
+        if (guard.get() != null) {
+            guard.get().tick();
+        }
     }
 
     @Override

@@ -74,7 +74,7 @@ public final class MemoryPart extends Part {
     protected void describe(List<String> lines) {
         long maxHeapBytes = Runtime.getRuntime().maxMemory();
         if (limit.isAuto()) {
-            lines.add("  the limit follows the free heap while a client runs");
+            lines.add("  the limit follows the free heap while a consumer runs");
         }
         if (MemoryProbe.nativeBytes != null) {
             lines.add("  native bytes=" + nativeBytes() + " limit=" + MemoryProbe.limitBytes);

@@ -26,9 +26,6 @@ final class LimitedPool {
     private long withheldBytes;
     /** The longest timeout so far is max.block.ms. Release 4.4 passes 0 to extend a batch, and starts a new batch if that fails. */
     private long maxBlockMs;
-    /** When a send first waited for the limit, if no batch has been freed since. */
-    private volatile long waitingSinceMs = Long.MAX_VALUE;
-    private volatile boolean hasGivenUp;
 
     LimitedPool(Object pool, Quotas.Quota quota) throws ReflectiveOperationException {
         this.quota = quota;
@@ -48,26 +45,8 @@ final class LimitedPool {
         maxBlockMs = Math.max(maxBlockMs, timeoutMs);
     }
 
-    void noteWait(long nowMs) {
-        waitingSinceMs = Math.min(waitingSinceMs, nowMs);
-    }
-
-    void noteFreedBatch() {
-        waitingSinceMs = Long.MAX_VALUE;
-    }
-
-    /** Any thread may ask. */
-    boolean hasWaitedInVainSince(long sinceMs) {
-        return !hasGivenUp && waitingSinceMs <= sinceMs;
-    }
-
-    /** Under memory=auto, the producer keeps its whole buffer.memory from now on, so it waits in vain at most once. */
-    void giveUp() {
-        hasGivenUp = true;
-    }
-
-    boolean canWait(boolean isAuto) {
-        return maxBlockMs >= MIN_BLOCK_MS && !(isAuto && hasGivenUp);
+    boolean canWait() {
+        return maxBlockMs >= MIN_BLOCK_MS;
     }
 
     /** Release 4.4 can allocate a batch in chunks of batch.size. */

@@ -8,7 +8,6 @@ import java.util.stream.Collectors;
 import weir.agent.application.memory.Limit;
 import weir.agent.core.Clock;
 import weir.agent.core.Members;
-import weir.agent.hook.Boundary;
 import weir.agent.hook.Handler;
 import weir.agent.hook.Hook;
 
@@ -30,12 +29,8 @@ final class Producers implements Handler {
     public Object handle(Hook hook, Object value, long timeoutMs, Object self, Object size) throws ReflectiveOperationException {
         if (hook == Hook.BATCH_FULL) {
             noteFull(self);
-        } else if (hook == Hook.ALLOCATE) {
-            // The guard takes this object's lock, so it must be called outside it.
-            Boundary.call(Hook.PRODUCING, null, (Integer) size, null, null);
-            adjust(self, (Integer) size, timeoutMs, false);
         } else {
-            adjust(self, 0, timeoutMs, true);
+            adjust(self, hook == Hook.ALLOCATE ? (Integer) size : 0, timeoutMs);
         }
         return value;
     }
@@ -49,7 +44,7 @@ final class Producers implements Handler {
     }
 
     /** The caller holds the pool's lock. */
-    private synchronized void adjust(Object pool, int wantedBytes, long timeoutMs, boolean hasFreed) throws ReflectiveOperationException {
+    private synchronized void adjust(Object pool, int wantedBytes, long timeoutMs) throws ReflectiveOperationException {
         LimitedPool limited = pools.get(pool);
         if (isStopped || limited == null && isClosed(pool)) {
             return;
@@ -66,17 +61,13 @@ final class Producers implements Handler {
             quotas.addRecords(limited.quota, fullBatchRecords.get());
             fullBatchRecords.set(0);
         }
-        if (hasFreed) {
-            limited.noteFreedBatch();
-        }
         limited.noteTimeout(timeoutMs);
         long batchBytes = limited.inWholeBatches(wantedBytes);
         long quotaBytes = quotas.capacityBytes(limited.quota, batchBytes, limited.hasWaiters(pool), limitBytes, nowMs);
         // The limit would not slow a send that cannot wait, but fail it.
-        long bytes = limited.canWait(limit.isAuto()) && !(wantedBytes > 0 && isInCallback()) ? quotaBytes : Quotas.UNLIMITED;
+        long bytes = limited.canWait() && !(wantedBytes > 0 && isInCallback()) ? quotaBytes : Quotas.UNLIMITED;
         if (limited.resize(pool, bytes)) {
             quotas.markShort(limited.quota, nowMs);
-            limited.noteWait(nowMs);
             waits += wantedBytes > 0 && usedBytes + wantedBytes > bytes ? 1 : 0;
         }
         if (quotas.cachedBytes() > 0 && quotas.usedBytes() + quotas.cachedBytes() > limitBytes) {
@@ -92,7 +83,7 @@ final class Producers implements Handler {
             limited.lock.lock();
             try {
                 if (pool != null) {
-                    adjust(pool, 0, 0, false);
+                    adjust(pool, 0, 0);
                     forgetIfClosed(pool, limited);
                 }
             } finally {
@@ -105,13 +96,6 @@ final class Producers implements Handler {
                 limit.claimForProducers(quotas.usedBytes(), quotas.demandBytes(Clock.nowMs()));
             }
         }
-    }
-
-    /** The producers that have waited for the limit for this long, without freeing a batch. */
-    List<LimitedPool> waitingInVain(long durationMs) {
-        List<LimitedPool> waiting = openPools();
-        waiting.removeIf(limited -> !limited.hasWaitedInVainSince(Clock.nowMs() - durationMs));
-        return waiting;
     }
 
     /** Gives each pool its own size again. */
@@ -168,7 +152,7 @@ final class Producers implements Handler {
     }
 
     /** A producer keeps the buffers of its last burst for ever. A pool that is busy is left for the next call. */
-    synchronized void dropCaches(long limitBytes) throws ReflectiveOperationException {
+    private void dropCaches(long limitBytes) throws ReflectiveOperationException {
         for (LimitedPool limited : pools.values()) {
             Object pool = limited.pool();
             long excessBytes = heldBytes() - limitBytes;

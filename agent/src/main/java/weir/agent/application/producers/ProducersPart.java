@@ -3,17 +3,15 @@ package weir.agent.application.producers;
 import java.lang.instrument.Instrumentation;
 import java.util.List;
 import weir.agent.application.ClientPart;
-import weir.agent.application.HeapWarning;
 import weir.agent.application.memory.Limit;
 import weir.agent.core.Options;
 import weir.agent.hook.Feature;
 
-/** Turns the limit on the producers' buffers on and off. */
+/** Turns the limit on the producers' buffers on and off. Only an explicit size has one, because a wait can fail a send. */
 public final class ProducersPart extends ClientPart {
     private final Limit limit;
     /** Null while the part is off. */
     private volatile Producers producers;
-    private long maxWaitMs;
     private boolean hasWarned;
 
     public ProducersPart(Instrumentation jvm, Limit limit) {
@@ -33,26 +31,13 @@ public final class ProducersPart extends ClientPart {
         return active == null ? 0 : active.waits();
     }
 
-    /** Frees the buffers of all acknowledged batches. */
-    public void dropCaches() {
-        Producers active = producers;
-        try {
-            if (active != null) {
-                active.dropCaches(0);
-            }
-        } catch (ReflectiveOperationException | RuntimeException e) {
-            boundary.fail(e);
-        }
-    }
-
     @Override
     protected boolean isWanted(Options options) {
-        return limit.bytes() > 0;
+        return limit.bytes() > 0 && !limit.isAuto();
     }
 
     @Override
     protected void start(Options options) throws Exception {
-        maxWaitMs = options.holdMs() > 0 ? options.holdMs() : Options.DEFAULT_HOLD_MS;
         if (producers == null) {
             producers = new Producers(limit);
             patcher.install();
@@ -80,20 +65,12 @@ public final class ProducersPart extends ClientPart {
 
     @Override
     protected void tick() throws ReflectiveOperationException {
-        // A sender may hold a lock that the callbacks take. Only its next sends would then let a batch be freed.
-        List<LimitedPool> waiting = producers.waitingInVain(maxWaitMs);
-        if (limit.isAuto() && !waiting.isEmpty()) {
-            HeapWarning.print("a producer has waited for the limit for " + maxWaitMs / 1000 + " s without an acknowledgment, so it "
-                + "continues with its whole buffer.memory, and the heap may run out");
-            waiting.forEach(LimitedPool::giveUp);
-        }
         producers.tick();
         // A producer's thread must not print this, because the application may send its standard error to Kafka.
         if (!hasWarned && producers.waits() > 0) {
             hasWarned = true;
             System.err.println("weir-agent: a producer has waited for the limit of " + limit.bytes() + " bytes before its "
-                + "buffer.memory was full; if sends fail with BufferExhaustedException, raise "
-                + (limit.isAuto() ? "-Xmx" : "the option memory") + " or max.block.ms");
+                + "buffer.memory was full; if sends fail with BufferExhaustedException, raise the option memory or max.block.ms");
         }
     }
 

@@ -19,39 +19,25 @@ public final class Budget {
     private static final long COLLECTION_BURST_MS = 3000;
     /** A client must get its collection well within the default delivery.timeout.ms, even if the last one took very long. */
     private static final long LONGEST_PAUSE_MS = 30_000;
-    public final Warning disconnects = new Warning("closed a stalled connection, because others wait for its memory", "disconnects");
+    /** When requests begin to wait under auto, the agent collects garbage, but at most this often. */
+    private static final long COLLECTION_INTERVAL_MS = 10_000;
+    /** Even a full collection leaves up to 5 % of garbage (MarkSweepDeadRatio), unless an allocation would otherwise fail. */
+    private static final double LEAST_LIVE_SHARE = 0.95;
     public final Warning refusals =
         new Warning("closed a connection, because the heap cannot hold its message; raise -Xmx or send smaller batches", "refusals");
-    public final Warning retries = new Warning("closed a connection, because its message does not fit without a garbage collection, "
-        + "and forced collections have used up their time; its client can retry", "retries");
     private final Warning abandonedWaits =
         new Warning("a request timed out or was abandoned after it had waited for memory; raise -Xmx and heap", "abandoned_waits");
     public final LiveHeap heap = new LiveHeap();
     public final ForcedCollections collections;
-    private final Pool.Room room = new Pool.Room() {
-        @Override
-        public long freeBytes() {
-            return heap.freeBytes();
-        }
-
-        @Override
-        public long mostFreeBytes() {
-            return heap.mostFreeBytes();
-        }
-
-        @Override
-        public void allocated(long bytes) {
-            heap.addWork(bytes);
-        }
-    };
-    public final Pool clients = new Pool("clients", System::nanoTime, room, abandonedWaits::record);
-    public final Pool replicas = new Pool("replicas", System::nanoTime, room, abandonedWaits::record);
+    public final Pool clients = new Pool("clients", System::nanoTime, heap, abandonedWaits::record);
+    public final Pool replicas = new Pool("replicas", System::nanoTime, heap, abandonedWaits::record);
     public final AtomicLong shortenedReads = new AtomicLong();
     public final AtomicLong emptyReads = new AtomicLong();
     public final AtomicLong failedAllocations = new AtomicLong();
     private volatile long limitBytes;
     private volatile boolean isAuto;
-    private boolean hadWaiters;
+    private long collectAtMs = Long.MIN_VALUE;
+    private volatile boolean isOverloaded;
 
     public Budget() {
         this(new TimeBudget(TIME_PER_COLLECTION, COLLECTION_BURST_MS, Clock.nowMs()).withLongestPause(LONGEST_PAUSE_MS));
@@ -62,37 +48,65 @@ public final class Budget {
     }
 
     /** A size of 0 removes the limit, which admits all that wait. If {@code followsHeap} is set, the free heap decides the size. */
-    public void resize(long bytes, boolean followsHeap) {
+    public synchronized void resize(long bytes, boolean followsHeap) {
         if (followsHeap ? !isAuto : bytes != limitBytes) {
             clients.resetPeak();
             replicas.resetPeak();
         }
         isAuto = followsHeap;
-        setLimit(isAuto ? autoBytes(heap.stateBytes()) : bytes);
+        if (isAuto) {
+            followHeap();
+        } else {
+            limitBytes = bytes;
+            clients.resize(bytes == 0 ? Long.MAX_VALUE : bytes);
+            replicas.resize(bytes == 0 ? Long.MAX_VALUE : bytes);
+        }
     }
 
-    private void setLimit(long bytes) {
-        limitBytes = bytes;
-        clients.resize(bytes == 0 ? Long.MAX_VALUE : bytes);
-        replicas.resize(bytes == 0 ? Long.MAX_VALUE : bytes);
+    /** The lease is granted at once, or it waits in its sender's place. */
+    public Pool.Lease request(Pool pool, Pool.Holder holder, Pool.Use use, long bytes) {
+        followHeap();
+        return pool.request(holder, use, bytes);
     }
 
-    /** Each pool has a third of what Kafka's own state leaves free. The last third is for their reserves and for uncharged work. */
-    private long autoBytes(long stateBytes) {
-        return Math.max(Options.MIN_MEMORY_BYTES, (heap.maxBytes - stateBytes) / 3);
+    /** Under auto, the two pools share all that Kafka's own state leaves free. */
+    private synchronized void followHeap() {
+        if (isAuto) {
+            heap.sample();
+            limitBytes = Math.max(Options.MIN_MEMORY_BYTES, heap.capacityBytes - (long) (LEAST_LIVE_SHARE * heap.stateBytes()));
+            long reserveBytes = limitBytes / 4;
+            clients.resize(limitBytes - replicas.heldBytes(), reserveBytes, false);
+            replicas.resize(limitBytes - clients.heldBytes(), reserveBytes, false);
+        }
     }
 
     /**
-     * Old garbage counts as state, and a small pool produces too little garbage for the JVM to collect it. So this asks for one collection
-     * if the pools have halved since the last forced collection, and requests wait.
+     * Old garbage counts as state, and only a full collection removes all of it. Without the agent, the JVM would now run one to allocate
+     * the requests that wait. Once that has shown that they do not fit, no other follows until the queues have been empty.
      */
-    private void followHeap() {
-        setLimit(autoBytes(heap.stateBytes()));
-        boolean hasWaiters = clients.waitingCount() + replicas.waitingCount() > 0;
-        if (autoBytes(collections.confirmedStateBytes()) >= 2 * limitBytes && hadWaiters && hasWaiters) {
-            collections.refreshLater();
+    private synchronized void collectForWaiters() {
+        isOverloaded &= waitingCount() > 0;
+        if (isAuto && waitingCount() > 0 && !isOverloaded && Clock.nowMs() >= collectAtMs) {
+            collectAtMs = Clock.nowMs() + COLLECTION_INTERVAL_MS;
+            collections.collectLaterFor(this::admitsAll).thenAccept(outcome -> isOverloaded = outcome == ForcedCollections.Outcome.FULL);
         }
-        hadWaiters = hasWaiters;
+    }
+
+    private boolean admitsAll() {
+        followHeap();
+        return waitingCount() == 0;
+    }
+
+    public long heldBytes() {
+        return clients.heldBytes() + replicas.heldBytes();
+    }
+
+    public int waitingCount() {
+        return clients.waitingCount() + replicas.waitingCount();
+    }
+
+    public boolean isAuto() {
+        return isAuto;
     }
 
     /**
@@ -114,14 +128,11 @@ public final class Budget {
     /** Call it once a second. {@code log} gets each kind of warning, or null for one that has nothing new. */
     public void tick(Consumer<String> log) {
         heap.sample();
-        if (isAuto) {
-            followHeap();
-        }
+        followHeap();
+        collectForWaiters();
         clients.tick();
         replicas.tick();
-        log.accept(disconnects.takeLogLine());
         log.accept(refusals.takeLogLine());
-        log.accept(retries.takeLogLine());
         log.accept(abandonedWaits.takeLogLine());
     }
 
@@ -129,8 +140,8 @@ public final class Budget {
         List<String> rows = new ArrayList<>();
         clients.describe(rows);
         replicas.describe(rows);
-        rows.add("limited shortened_reads=" + shortenedReads + " empty_reads=" + emptyReads + " " + disconnects
-            + " failed_allocations=" + failedAllocations + " " + abandonedWaits + " " + refusals + " " + retries);
+        rows.add("limited shortened_reads=" + shortenedReads + " empty_reads=" + emptyReads
+            + " failed_allocations=" + failedAllocations + " " + abandonedWaits + " " + refusals);
         if (heap.stateBytes() > 0) {
             rows.add("state bytes=" + heap.stateBytes() + " forced=" + collections.count() + " forced_ms=" + collections.totalMs());
         }

@@ -33,7 +33,6 @@ public final class ForcedCollections {
     private volatile long fullCount;
     private volatile long count;
     private volatile long totalMs;
-    private volatile long confirmedStateBytes;
 
     /** Whether a work can go on. */
     public enum Outcome {
@@ -67,24 +66,12 @@ public final class ForcedCollections {
         });
     }
 
-    /** Asks the JVM for a collection in the way that its flags choose, which is a concurrent one with Kafka's start script. */
-    void refreshLater() {
-        long countBefore = count;
-        collectLaterFor(() -> count != countBefore);
-    }
-
     public long count() {
         return count;
     }
 
     public long totalMs() {
         return totalMs;
-    }
-
-    /** The least of Kafka's own state that a call has seen since the last forced collection, or 0 before the first. */
-    long confirmedStateBytes() {
-        confirmedStateBytes = Math.min(confirmedStateBytes, heap.stateBytes());
-        return confirmedStateBytes;
     }
 
     /** Works that have waited for the same full collection share its result. */
@@ -112,7 +99,6 @@ public final class ForcedCollections {
             // If the JVM has not collected, only the allocation itself can tell.
             return !isFull || fits.getAsBoolean() ? Outcome.FITS : Outcome.FULL;
         } finally {
-            confirmedStateBytes = heap.stateBytes();
             budget.spend(startMs, Clock.nowMs());
             totalMs += Clock.nowMs() - startMs;
         }

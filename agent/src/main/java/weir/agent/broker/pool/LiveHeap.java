@@ -11,7 +11,7 @@ import weir.agent.gc.Heap;
  * <p>The live heap has two parts. <i>Work</i> is what the agent counts: the buffers of the pools, and large decoded batches and requests.
  * <i>State</i> is the rest, which is Kafka's own. It includes old garbage until the JVM has collected that.
  */
-public final class LiveHeap {
+public final class LiveHeap implements Pool.Room {
     public final long maxBytes = Runtime.getRuntime().maxMemory();
     /** Work below this size is never measured and never refused. */
     public final long largeBytes = maxBytes / 16;
@@ -46,6 +46,7 @@ public final class LiveHeap {
     }
 
     /** Counts work that has been allocated, or with a negative number, work that has become garbage. */
+    @Override
     public void addWork(long bytes) {
         leastWorkBytes.accumulateAndGet(workBytes.addAndGet(bytes), Math::min);
     }
@@ -59,11 +60,13 @@ public final class LiveHeap {
     }
 
     /** It is negative in a heap that is fuller than its capacity. */
+    @Override
     public long freeBytes() {
         return capacityBytes - stateBytes - workBytes();
     }
 
     /** What would be free if all that the state has grown since its least value were old garbage. A full collection resets that value. */
+    @Override
     public long mostFreeBytes() {
         return capacityBytes - Math.min(stateBytes, leastStateBytes) - workBytes();
     }
@@ -80,6 +83,6 @@ public final class LiveHeap {
     }
 
     private boolean isFull(Heap.Sample latest) {
-        return latest != null && (latest.isFull || heap.isConcurrent());
+        return latest != null && (latest.isFull || heap.isConcurrent);
     }
 }

@@ -49,6 +49,9 @@ public final class Pool {
     private final long[] longestHoldNs = new long[USES.length];
     private final long[] longestHoldAtNs = new long[USES.length];
     private long limitBytes = Long.MAX_VALUE;
+    /** What the shares of the uses refer to. */
+    private long reserveBytes = Long.MAX_VALUE;
+    private boolean isFixed = true;
     private long heldBytes;
     private long allocatedBytes;
     private long peakBytes;
@@ -57,7 +60,7 @@ public final class Pool {
     /** The overdue lease that has its turn, or null. */
     private Lease overdue;
 
-    /** What a lease is for. Its reserve is one lease, or a share of the pool if that is more. */
+    /** What a lease is for. Its reserve is one lease, or a share of the reserves if that is more. */
     public enum Use {
         /** A large request of a client. */
         LARGE_REQUEST(true, 0),
@@ -77,12 +80,10 @@ public final class Pool {
         SMALL_READ(false, 0.25),
         /** A large batch that a search by timestamp reads from the store. */
         SEARCH(false, 0),
-        /** The received part of an upload that has returned its buffer. These parts never wait, and never exceed their share. */
-        SUSPENDED(false, 0.25),
         /** Bytes that their holder can do without. They are taken only if they are free. */
         SPARE(false, 0);
 
-        /** As with queued.max.request.bytes, an upload that is no larger than the pool needs only one free byte. */
+        /** As with queued.max.request.bytes, an upload that is no larger than a fixed pool needs only one free byte. */
         final boolean isUpload;
         final double share;
 
@@ -122,7 +123,7 @@ public final class Pool {
         long mostFreeBytes();
 
         /** Leases have been allocated, or with a negative number, returned. */
-        void allocated(long bytes);
+        void addWork(long bytes);
     }
 
     /** {@code onAbandoned} gets the description of each abandoned wait, under the pool's lock. */
@@ -133,8 +134,18 @@ public final class Pool {
         this.onAbandoned = onAbandoned;
     }
 
-    synchronized void resize(long bytes) {
+    void resize(long bytes) {
+        resize(bytes, bytes, true);
+    }
+
+    /**
+     * A pool that follows the heap has nothing beyond its limit. It grants all leases at once while all of them fit, as the JVM would
+     * without the agent. While they do not, it leaves its reserves free, so that an overload does not keep the heap full.
+     */
+    synchronized void resize(long bytes, long newReserveBytes, boolean isFixedSize) {
         limitBytes = bytes;
+        reserveBytes = newReserveBytes;
+        isFixed = isFixedSize;
         admit(null);
     }
 
@@ -158,7 +169,7 @@ public final class Pool {
     }
 
     /** The lease is granted at once, or it waits in its sender's place. */
-    public synchronized Lease request(Holder holder, Use use, long bytes) {
+    synchronized Lease request(Holder holder, Use use, long bytes) {
         Lease lease = enqueue(new Lease(holder, use, bytes));
         waits += lease.isGranted ? 0 : 1;
         return lease;
@@ -170,11 +181,6 @@ public final class Pool {
         return charge(holder, Use.SPARE, bytes <= freeBytes ? bytes : freeBytes / 2);
     }
 
-    /** Returns null if the suspended uploads would exceed their share. */
-    public synchronized Lease trySuspend(Holder holder, long bytes) {
-        return fitsShare(Use.SUSPENDED, bytes) ? charge(holder, Use.SUSPENDED, bytes) : null;
-    }
-
     /** Grants a lease regardless of the limit, for bytes that are already allocated or must not wait. */
     public synchronized Lease charge(Holder holder, Use use, long bytes) {
         Lease lease = new Lease(holder, use, bytes);
@@ -182,11 +188,11 @@ public final class Pool {
         return lease;
     }
 
-    public synchronized long heldBytes() {
+    synchronized long heldBytes() {
         return heldBytes;
     }
 
-    public synchronized int waitingCount() {
+    synchronized int waitingCount() {
         return waiting.size();
     }
 
@@ -217,10 +223,12 @@ public final class Pool {
         }
         long nowNs = clockNs.getAsLong();
         sort(nowNs);
+        long marginBytes = isFixed || waiting.stream().mapToLong(it -> it.bytes).sum() <= limitBytes - heldBytes ? 0 : reserveBytes;
         Set<Use> blocked = EnumSet.noneOf(Use.class);
         for (Iterator<Lease> queue = waiting.iterator(); queue.hasNext();) {
             Lease lease = queue.next();
-            if ((blocked.isEmpty() && fitsPool(lease) || !blocked.contains(lease.use) && fitsReserve(lease)) && fitsHeap(lease, nowNs)) {
+            boolean fits = blocked.isEmpty() && fitsPool(lease, marginBytes) || !blocked.contains(lease.use) && fitsReserve(lease);
+            if (fits && fitsHeap(lease, nowNs)) {
                 grant(lease, nowNs);
                 queue.remove();
                 if (lease != requested) {
@@ -271,16 +279,13 @@ public final class Pool {
         }
     }
 
-    private boolean fitsPool(Lease lease) {
-        return (lease.use.isUpload && lease.bytes <= limitBytes ? 1 : lease.bytes) <= limitBytes - heldBytes;
+    private boolean fitsPool(Lease lease, long marginBytes) {
+        return (lease.use.isUpload && isFixed && lease.bytes <= limitBytes ? 1 : lease.bytes) <= limitBytes - marginBytes - heldBytes;
     }
 
     private boolean fitsReserve(Lease lease) {
-        return bytesByUse[lease.use.ordinal()] == 0 || fitsShare(lease.use, lease.bytes);
-    }
-
-    private boolean fitsShare(Use use, long bytes) {
-        return bytesByUse[use.ordinal()] + bytes <= limitBytes * use.share;
+        long usedBytes = bytesByUse[lease.use.ordinal()];
+        return usedBytes == 0 || usedBytes + lease.bytes <= reserveBytes * lease.use.share;
     }
 
     private boolean fitsHeap(Lease lease, long nowNs) {
@@ -352,7 +357,7 @@ public final class Pool {
                 if (footprintBytes == 0 && held.contains(this)) {
                     footprintBytes = heapBytes;
                     allocatedBytes += bytes;
-                    room.allocated(heapBytes);
+                    room.addWork(heapBytes);
                 }
             }
         }
@@ -372,10 +377,10 @@ public final class Pool {
             return renew(newUse, drainedBytes);
         }
 
-        /** As {@link #renew}, after the heap had no place for the buffer. The new lease waits until the pool holds a quarter less. */
+        /** As {@link #renew}, after the heap had no place for the buffer. The new lease waits until the others hold a quarter less. */
         public Lease renewAfterFailure() {
             synchronized (Pool.this) {
-                return renew(use, (heldBytes - bytes) * 3 / 4);
+                return renew(use, (heldBytes - bytes) * 3 / 4 - 1);
             }
         }
 
@@ -434,7 +439,7 @@ public final class Pool {
                 count(use, -bytes);
                 if (footprintBytes > 0) {
                     allocatedBytes -= bytes;
-                    room.allocated(-footprintBytes);
+                    room.addWork(-footprintBytes);
                 }
                 bytes = 0;
                 return true;

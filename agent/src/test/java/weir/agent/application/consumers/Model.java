@@ -10,6 +10,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.TreeMap;
+import java.util.stream.IntStream;
 
 /** A model of Kafka's consumer and of its fetch sessions. With null for the shares, it is the stock consumer. */
 final class Model {
@@ -57,9 +58,7 @@ final class Model {
     int[] poll() {
         if (shares != null) {
             account = shares.open(this, DEFAULTS);
-            for (boolean isPaused : paused) {
-                account.pauses |= isPaused != paused[0];
-            }
+            account.notePaused((int) IntStream.range(0, paused.length).filter(it -> paused[it]).count() % paused.length);
         }
         for (int broker : new ArrayList<>(pending.keySet())) {
             if (pending.get(broker).arrivalMs <= world.nowMs) {
@@ -75,7 +74,7 @@ final class Model {
         Set<Response> whole = new HashSet<>();
         long bytes = 0;
         for (Fetch fetch : buffer) {
-            bytes += fetch.response == null ? fetch.result.bytes : whole.add(fetch.response) ? fetch.response.bytes : 0;
+            bytes += whole.add(fetch.response) ? fetch.response.bytes : 0;
             bytes += fetch.isOpen ? world.decompressorBytes : 0;
         }
         return bytes;
@@ -194,7 +193,7 @@ final class Model {
         receivedBytes += response.bytes;
         responses++;
         largestResponseBytes = Math.max(largestResponseBytes, response.bytes);
-        response.fetches.forEach(fetch -> fetch.response = account != null && account.pauses ? null : response);
+        response.fetches.forEach(fetch -> fetch.response = response);
         buffer.addAll(response.fetches);
         if (account != null) {
             account.receive(broker, response.results, world.nowMs);
@@ -210,7 +209,7 @@ final class Model {
 
     private static final class Fetch {
         final Request.Result result;
-        /** Null if the records are a copy. */
+        /** The records are a slice of it. */
         Response response;
         long offset;
         boolean isOpen;

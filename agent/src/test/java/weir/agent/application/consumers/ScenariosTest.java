@@ -33,6 +33,23 @@ final class ScenariosTest {
         remoteBacklog("pattern=workers poll_records=50 poll_ms=500", Integer.MAX_VALUE);
     }
 
+    /** Each keeps the whole response that has its records. */
+    @Test
+    void partitionsThatStayPausedKeepTheLimitAndLeaveTheOthersTheirSpeed() {
+        for (String words : new String[] {"", "consumers=4", "brokers=3", "partitions=96 hot_partitions=96", "batch_records=100"}) {
+            Simulation stock = new Simulation(PLAIN + "pattern=sticking " + words, 0);
+            Simulation soft = new Simulation(PLAIN + "pattern=sticking " + words, LIMIT);
+            for (int stuck = 0; stuck < soft.partitions; stuck++) {
+                stock.stuckPartitions = stuck;
+                soft.stuckPartitions = stuck;
+                stock.run(1000);
+                soft.run(1000);
+            }
+            assert soft.peakBytes <= 1.5 * LIMIT && soft.records() >= 0.8 * stock.records()
+                : words + ": " + soft.peakBytes + " bytes, and " + soft.records() + " of " + stock.records() + " records";
+        }
+    }
+
     @Test
     void theWarningNamesALimitThatHolds() throws Exception {
         advice("consumers=50 brokers=3 batch_records=1000");

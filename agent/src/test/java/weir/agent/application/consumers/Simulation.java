@@ -37,6 +37,8 @@ final class Simulation {
     final List<Model> models = new ArrayList<>();
     /** Whether a response has the records of only one partition, as from the remote store of Kafka 3.9. */
     boolean isRemote;
+    /** With the pattern `sticking`, each of these first partitions is paused for ever after its next records. */
+    int stuckPartitions;
     long nowMs;
     long peakBytes;
     long adviceMib;
@@ -164,6 +166,9 @@ final class Simulation {
             count += counts[partition];
             if (hasWorkers && counts[partition] > 0) {
                 busyUntilMicros[index][partition] = 1000 * nowMs + counts[partition] * recordMicros;
+            }
+            if (pattern.equals("sticking") && counts[partition] > 0 && partition < stuckPartitions) {
+                busyUntilMicros[index][partition] = Long.MAX_VALUE;
             }
             model.paused[partition] = busyUntilMicros[index][partition] > 1000 * nowMs || model.offsets[partition] > aheadOffset;
         }

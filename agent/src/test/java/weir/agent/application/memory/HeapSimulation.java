@@ -2,7 +2,7 @@ package weir.agent.application.memory;
 
 import java.util.Random;
 
-/** Runs the {@link HeapPolicy} against a model of a consumer and of a generational heap, in simulated time. */
+/** Runs the {@link HoldPolicy} against a model of a consumer and of a generational heap, in simulated time. */
 final class HeapSimulation {
     static final long MIB = 1 << 20;
     static final long STEP_MS = 10;
@@ -13,10 +13,9 @@ final class HeapSimulation {
         long remainingBytes(long keptBytes, long nowMs);
     }
 
-    final HeapPolicy policy;
+    final HoldPolicy policy;
     final long capacityBytes;
     final long collectionMs;
-    long leastPollBytes = MIB;
     long nowMs;
     long wantedBytes;
     long deliveredBytes;
@@ -36,7 +35,7 @@ final class HeapSimulation {
         collectionMs = 10 + random.nextInt(200);
         cacheBytes = percent(cachePercent);
         oldBytes = cacheBytes;
-        policy = new HeapPolicy(capacityBytes, capacityBytes, cacheBytes, HOLD_MS);
+        policy = new HoldPolicy(capacityBytes, cacheBytes, HOLD_MS);
     }
 
     long percent(int share) {
@@ -46,16 +45,16 @@ final class HeapSimulation {
     /** Each record takes {@code growth} times its size while it is kept, and leaves garbage of a third of its size. */
     void run(long durationMs, int growth, Application application) {
         for (long endMs = nowMs + durationMs; nowMs < endMs && exhaustedMs < 0; nowMs += STEP_MS) {
-            if (policy.wantsCollection(oldBytes + youngBytes, 0, nowMs)) {
+            if (policy.wantsCollection(oldBytes + youngBytes, nowMs)) {
                 policy.forced(nowMs, nowMs + collectionMs);
                 nowMs += collectionMs;
                 collect(true);
             }
-            if (policy.isHoldInVain(nowMs)) {
+            if (policy.hasTimedOut(nowMs)) {
                 policy.giveUp(nowMs);
                 holdsGivenUp++;
             }
-            long pollBytes = leastPollBytes + random.nextInt((int) leastPollBytes);
+            long pollBytes = MIB + random.nextInt((int) MIB);
             long bytes = Math.min(policy.grantBytes(oldBytes + youngBytes, nowMs), pollBytes);
             wantedBytes += pollBytes;
             deliveredBytes += bytes;
@@ -78,6 +77,6 @@ final class HeapSimulation {
     private void collect(boolean isFull) {
         oldBytes = isFull ? cacheBytes + keptBytes : oldBytes + Math.min(youngBytes, keptBytes);
         youngBytes = 0;
-        policy.collected(oldBytes, 0, isFull, capacityBytes, nowMs);
+        policy.collected(oldBytes, 0, capacityBytes);
     }
 }

@@ -26,17 +26,43 @@ class BudgetTest implements Pool.Holder {
     }
 
     @Test
-    void autoIsAThirdOfWhatTheStateLeavesAndAnExplicitSizeStays() {
+    void autoIsWhatTheStateLeavesAndAnExplicitSizeStays() {
         budget.resize(32 * MIB, true);
         long emptyBytes = limitAfterCollection();
-        keep(60);
-        assertEquals(emptyBytes - 20 * MIB, limitAfterCollection(), MIB);
+        keep(30);
+        assertEquals(emptyBytes - 0.95 * 30 * MIB, limitAfterCollection(), MIB);
         budget.clients.charge(this, Pool.Use.LARGE_REQUEST, 15 * MIB).markAllocated(15 * MIB);
         keep(15);
         budget.heap.sample();
-        assertEquals(emptyBytes - 20 * MIB, limitAfterCollection(), MIB, "the pool's own bytes are no state");
+        assertEquals(emptyBytes - 0.95 * 30 * MIB, limitAfterCollection(), MIB, "the pool's own bytes are no state");
         budget.resize(32 * MIB, false);
         assertEquals(32 * MIB, limitAfterCollection());
+    }
+
+    @Test
+    void underAutoARequestWaitsOnlyIfTheHeapCouldNotHoldItBesideBothPools() {
+        keep(30);
+        budget.resize(32 * MIB, true);
+        limitAfterCollection();
+        double freeBytes = budget.heap.freeBytes() + 0.05 * budget.heap.stateBytes();
+        budget.request(budget.replicas, this, Pool.Use.REPLICATION, 20 * MIB);
+        while (budget.request(budget.clients, this, Pool.Use.SMALL_PRODUCE, MIB).isGranted()) {
+            assertEquals(0, budget.collections.count());
+        }
+        assertEquals(freeBytes, budget.heldBytes(), 2 * MIB);
+        assertTrue(budget.request(budget.clients, this, Pool.Use.SMALL_FETCH, MIB).isGranted(), "a follower does not wait for uploads");
+    }
+
+    @Test
+    void anOverloadUnderAutoLeavesAQuarterOfTheFreeHeap() {
+        budget.resize(32 * MIB, true);
+        long limitBytes = limitAfterCollection();
+        List<Pool.Lease> leases = new ArrayList<>();
+        while (leases.size() < 300) {
+            leases.add(budget.request(budget.clients, this, Pool.Use.SMALL_PRODUCE, MIB));
+        }
+        leases.subList(0, 100).forEach(Pool.Lease::release);
+        assertEquals(0.75 * limitBytes, budget.heldBytes(), 2 * MIB);
     }
 
     @Test
@@ -86,17 +112,15 @@ class BudgetTest implements Pool.Holder {
         keep(90);
         budget.resize(32 * MIB, true);
         long smallBytes = limitAfterCollection();
-        for (int i = 0; i < 30; i++) {
+        for (int i = 0; i < 60; i++) {
             budget.clients.request(this, Pool.Use.SMALL_PRODUCE, MIB);
         }
         live.clear();
         budget.tick(line -> { });
-        assertEquals(0, budget.collections.count(), "one tick is no wait");
-        budget.tick(line -> { });
         assertEquals(Outcome.FITS, budget.collections.collectLaterFor(() -> true).join());
         budget.tick(line -> { });
         assertEquals(1, budget.collections.count());
-        assertTrue(budget.limitBytes() > 2 * smallBytes);
+        assertTrue(budget.limitBytes() > 2 * smallBytes && budget.waitingCount() == 0);
     }
 
     @Test

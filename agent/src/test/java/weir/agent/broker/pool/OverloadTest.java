@@ -41,7 +41,6 @@ final class OverloadTest {
     @Test
     void aRetryKeepsItsPlace() throws Exception {
         places();
-        resumedUpload();
     }
 
     @Test
@@ -131,20 +130,6 @@ final class OverloadTest {
         }
     }
 
-    private static void resumedUpload() {
-        OverloadTest it = ofSize(BYTES);
-        Pool.Lease first = it.request("first", Use.LARGE_REQUEST);
-        it.request("retries", Use.LARGE_REQUEST).release();
-        first.release();
-        Pool.Lease suspended = it.request("suspended", Use.LARGE_REQUEST);
-        suspended.release();
-        Pool.Lease holder = it.request("holder", Use.LARGE_REQUEST);
-        it.request("retries", Use.LARGE_REQUEST);
-        Pool.Lease resumed = suspended.renew(Use.LARGE_REQUEST);
-        holder.release();
-        assert resumed.isGranted();
-    }
-
     private static void failedAllocation() {
         OverloadTest it = ofSize(10 * BYTES);
         Pool.Lease holder = it.request("holder", Use.LARGE_REQUEST);
@@ -156,6 +141,7 @@ final class OverloadTest {
         assert !upload.isGranted();
         holder.release();
         assert upload.isGranted();
+        assert !ofSize(BYTES).request("alone", Use.SMALL_PRODUCE).renewAfterFailure().isGranted() : "a retry at once would spin";
     }
 
     private void run(long durationMs) {

@@ -22,7 +22,7 @@ final class PoolTest {
         }
 
         @Override
-        public void allocated(long bytes) {}
+        public void addWork(long bytes) {}
     };
     private static final int MAX_LEASE_BYTES = 100;
 
@@ -41,7 +41,6 @@ final class PoolTest {
         for (int step = 0; step < 500; step++) {
             if (clients.isEmpty() || random.nextInt(5) < 3) {
                 clients.add(new Client(pool, Use.values()[random.nextInt(Use.values().length)], 1 + random.nextInt(MAX_LEASE_BYTES)));
-                clients.removeIf(client -> client.lease == null);
             } else {
                 Pool.Lease lease = clients.remove(random.nextInt(clients.size())).lease;
                 lease.release();
@@ -77,9 +76,8 @@ final class PoolTest {
         // One upload may begin in the last free byte.
         long reserveBytes = Math.min(limitBytes, MAX_LEASE_BYTES);
         for (Use use : EnumSet.complementOf(EnumSet.of(Use.SPARE))) {
-            reserveBytes += Math.max(use == Use.SUSPENDED ? 0 : MAX_LEASE_BYTES, (long) (limitBytes * use.share));
+            reserveBytes += Math.max(MAX_LEASE_BYTES, (long) (limitBytes * use.share));
         }
-        assert clients.stream().filter(it -> it.use == Use.SUSPENDED).mapToLong(it -> it.lease.bytes()).sum() <= limitBytes / 4;
         assert heldBytes == pool.heldBytes() && heldBytes <= limitBytes + reserveBytes;
     }
 
@@ -90,9 +88,8 @@ final class PoolTest {
 
         Client(Pool pool, Use use, int bytes) {
             this.use = use;
-            lease = use == Use.SPARE ? pool.takeSpare(this, bytes)
-                : use == Use.SUSPENDED ? pool.trySuspend(this, bytes) : pool.request(this, use, bytes);
-            isAwake = lease != null && lease.isGranted();
+            lease = use == Use.SPARE ? pool.takeSpare(this, bytes) : pool.request(this, use, bytes);
+            isAwake = lease.isGranted();
         }
 
         @Override
