@@ -1,6 +1,7 @@
 """The clients of a day's rounds. They retry as the Java producer does by default, and raise Unserved where it would report an error."""
 
 import asyncio
+import contextlib
 import hashlib
 import random
 import struct
@@ -9,7 +10,7 @@ import zlib
 from collections import Counter
 from typing import Any
 
-from overloaded.rounds import MIB, Lookups, Writers
+from overloaded.rounds import MIB, Links, Lookups, Writers
 from overloaded.senders import BACKOFF_S, Link, encode, produce_body
 from weirtest import batches, frames, wire
 from weirtest.cluster import errors_in
@@ -120,6 +121,15 @@ async def look_up(client: Client, lookups: Lookups, gate: asyncio.Event) -> str:
         body = encode("ListOffsets", replica=-1, isolation=0, topics=[{"name": "missing", "partitions": partitions}])
     response = await client.deliver(lookups.api, body, gate=gate, expected=UNKNOWN_PARTITION)
     return f"{len(errors_in(response))} unknown entries"
+
+
+async def upload_once(link: Link, links: Links, body: bytes, gate: asyncio.Event) -> None:
+    """It returns when the broker has handled the request or closed the connection. Only the log shows whether the record is lost."""
+    with contextlib.suppress(OSError), contextlib.closing(link):
+        await link.send("Produce", body, 0 if links.is_stalled else links.pause_s, gate, len(body) // 3 if links.is_stalled else 1)
+        async with asyncio.timeout(DELIVERY_TIMEOUT_S):
+            # A broker handles the requests of a connection in order.
+            await (link.receive("Produce") if links.acks else link.call("Metadata", encode("Metadata", topics=[], create=False, authorized=False)))
 
 
 async def end_offset(client: Client, topic: str, committed: bool) -> int:

@@ -14,13 +14,13 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from pathlib import Path
 
-from overloaded.clients import DELIVERY_TIMEOUT_S, LONG_S, Client, Content, Producer, Unserved, end_offset, look_up, read_back
+from overloaded.clients import DELIVERY_TIMEOUT_S, LONG_S, Client, Content, Producer, Unserved, end_offset, look_up, read_back, upload_once
 from overloaded.plan import Day
-from overloaded.rounds import ATTACH, EXPIRE, MIB, PEER, SUBJECT, Lookups, Round, Writers
+from overloaded.rounds import ATTACH, EXPIRE, MIB, PEER, SUBJECT, Links, Lookups, Round, Writers
 from overloaded.run import LOG_LINES, PROPERTIES
-from overloaded.senders import produce_body
+from overloaded.senders import Link, produce_body
 from overloaded.verdict import AGENT_OPTIONS, SERVED, Service
-from weirtest import agent, brokers, frames, jvm, keyed, kit, wire
+from weirtest import agent, batches, brokers, frames, jvm, keyed, kit, wire
 from weirtest.cluster import JVM, KAFKA_3, WEIR, Cluster
 
 STATE, END = "state", "end"
@@ -123,7 +123,10 @@ class Run:
                 self.service.records[name] = records
             self.service.outcomes[name] = SERVED
         except* Unserved as errors:
-            self.service.outcomes[name] = str(errors.exceptions[0])
+            first: BaseException = errors
+            while isinstance(first, ExceptionGroup):
+                first = first.exceptions[0]
+            self.service.outcomes[name] = str(first)
         self.service.seconds[name] = round(time.monotonic() - began, 1)
 
     def _logged(self, pattern: str) -> list[str]:
@@ -193,7 +196,9 @@ class Run:
             if self.service.outcomes[work.name] != SERVED:
                 self.service.outcomes[work.name] += ", while another partition's follower was frozen"
 
-    async def _work(self, work: Writers | Lookups, gate: asyncio.Event) -> str:
+    async def _work(self, work: Writers | Lookups | Links, gate: asyncio.Event) -> str:
+        if isinstance(work, Links):
+            return await self._upload_beside_a_producer(work)
         if isinstance(work, Lookups):
             return await look_up(self._client(work.name), work, gate)
         content = Content(work)
@@ -208,6 +213,18 @@ class Run:
             for producer in self._producers(work):
                 tasks.create_task(write(producer))
         return await self._stored(work)
+
+    async def _upload_beside_a_producer(self, links: Links) -> str:
+        body, gate = produce_body(links.name, batches.build([bytes(links.value_bytes)]), 1000 * LONG_S, acks=links.acks), asyncio.Event()
+        async with asyncio.TaskGroup() as tasks:
+            for number in range(links.clients):
+                tasks.create_task(upload_once(Link(self.subject.bootstrap, f"{links.name}-{number}"), links, body, gate))
+            await asyncio.sleep(links.pause_s)
+            opened = asyncio.Event()
+            opened.set()
+            nearby = await self._work(links.nearby, opened)
+            gate.set()
+        return f"{await end_offset(self._client(links.name), links.name, committed=False)} of {links.clients} uploads, and {nearby}"
 
     def _producers(self, writers: Writers, is_patient: bool = False) -> list[Producer]:
         address = self.cluster[writers.replicas[0]].bootstrap

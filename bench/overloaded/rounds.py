@@ -21,7 +21,7 @@ FULLEST = {"G1": 0.92, "Serial": 0.8, "Parallel": 0.6, "Z": 0.7, "Shenandoah": 0
 OBJECT_BYTES, LOOKUP_BYTES = 200, 1000
 COMPRESSION = {"gzip": 100, "snappy": 15, "lz4": 100, "zstd": 500}
 # These bound a run's CPU time.
-MAX_ENTRIES, MAX_LOOKUPS, MAX_REQUESTS, USUAL_VOLUME_BYTES = 400_000, 90_000, 30, 8 * MIB
+MAX_ENTRIES, MAX_LOOKUPS, MAX_REQUESTS, MAX_LINKS, USUAL_VOLUME_BYTES = 400_000, 90_000, 30, 300, 8 * MIB
 
 
 @dataclass(frozen=True)
@@ -99,18 +99,38 @@ class Lookups:
 
 
 @dataclass(frozen=True)
+class Links:
+    """Clients that each upload one record, and never retry. A slow link needs `pause_s` for it, and a stalled one stops for that time.
+
+    A nearby producer must then be served before the uploads end."""
+
+    name: str
+    clients: int
+    value_bytes: int
+    acks: int
+    is_stalled: bool
+    pause_s: float
+
+    @property
+    def nearby(self) -> Writers:
+        return Writers(f"{self.name}-nearby", requests=5, value_bytes=100_000)
+
+
+@dataclass(frozen=True)
 class Round:
     """Its works run side by side, and its events happen while they have requests under way.
 
     With `waiting`, the follower is frozen until the works have been served. Those producers send before the works, one after another."""
 
-    works: tuple[Writers | Lookups, ...]
+    works: tuple[Writers | Lookups | Links, ...]
     events: tuple[str, ...]
     waiting: Writers | None
 
     @property
     def writers(self) -> list[Writers]:
-        return [it for it in (self.waiting, *self.works) if isinstance(it, Writers)]
+        """One for each topic."""
+        links = [each for it in self.works if isinstance(it, Links) for each in (Writers(it.name), it.nearby)]
+        return [it for it in (self.waiting, *self.works, *links) if isinstance(it, Writers)]
 
 
 def choose_host(chance: random.Random) -> Host:
@@ -135,7 +155,19 @@ def choose_rounds(chance: random.Random, host: Host) -> tuple[Round, ...]:
                       else _writers(chance, host, f"round-{number}-{it}", budget_bytes, free_bytes, chance.choice(layouts)) for it in range(count))
         events = tuple(event for event, when in ((ATTACH, attach), (EXPIRE, expire), (DETACH, detach)) if when == number)
         rounds.append(Round(works, events, _waiting(chance, f"round-{number}-waiting", budget_bytes, free_bytes) if number == freeze else None))
+    # The agent is attached by then, and not yet detached.
+    rounds.insert(2, Round((_links(chance, host),), (), None))
     return tuple(rounds)
+
+
+def _links(chance: random.Random, host: Host) -> Links:
+    """Plain Kafka allocates each whole request at its first bytes."""
+    # Only for G1 is the estimate of the free heap exact.
+    share = chance.choice((0.5, 0.8, 0.95 if host.collector == "G1" else 0.8))
+    budget_bytes, is_stalled = host.free_bytes() * share, chance.random() < 0.6
+    value_bytes = chance.choice((100_000, 600_000, 600_000, 3_000_000))
+    clients = min(MAX_LINKS, int(budget_bytes / host.footprint_bytes(value_bytes + KIB)))
+    return Links("links", max(1, clients), value_bytes, chance.choice((0, 0, 1)), is_stalled, 8 if is_stalled else 4)
 
 
 def _lookups(chance: random.Random, name: str, budget_bytes: float) -> Lookups:

@@ -23,9 +23,9 @@ def request_body(senders: Senders) -> bytes:
     return produce_body(senders.topic, batches.build([bytes(senders.size_bytes)]), timeout_ms)
 
 
-def produce_body(topic: str, batch: bytes, timeout_ms: int, transactional_id: str | None = None) -> bytes:
+def produce_body(topic: str, batch: bytes, timeout_ms: int, transactional_id: str | None = None, acks: int = -1) -> bytes:
     topics = [{"name": topic, "partitions": [{"index": 0, "records": batch}]}]
-    return encode("Produce", transactional_id=transactional_id, acks=-1, timeout_ms=timeout_ms, topics=topics)
+    return encode("Produce", transactional_id=transactional_id, acks=acks, timeout_ms=timeout_ms, topics=topics)
 
 
 def encode(api: str, **fields: object) -> bytes:
@@ -49,15 +49,23 @@ class Link:
 
     async def call(self, api: str, body: bytes, upload_s: float = 0, gate: asyncio.Event | None = None) -> Any:
         """Returns the response. The request's last byte waits for `gate`."""
-        key, version, flexible, _, kind = frames.APIS[api]
+        await self.send(api, body, upload_s, gate)
+        return await self.receive(api)
+
+    async def send(self, api: str, body: bytes, upload_s: float = 0, gate: asyncio.Event | None = None, gated_bytes: int = 1) -> None:
+        key, version, flexible, _, _ = frames.APIS[api]
         connection, send = self.connection or await self._connect(), asyncio.get_running_loop().sock_sendall
         header = struct.pack(">hhih", key, version, 0, len(self.client_id)) + self.client_id + bytes(flexible)
         await send(connection, struct.pack(">i", len(header) + len(body)) + header)
-        await _upload(connection, memoryview(body)[:-1 if gate else None], upload_s)
+        await _upload(connection, memoryview(body)[:-gated_bytes if gate else None], upload_s)
         if gate:
             await gate.wait()
-            await send(connection, body[-1:])
-        response = await _read(connection, int.from_bytes(await _read(connection, 4)))
+            await send(connection, memoryview(body)[-gated_bytes:])
+
+    async def receive(self, api: str) -> Any:
+        _, _, flexible, _, kind = frames.APIS[api]
+        assert self.connection
+        response = await _read(self.connection, int.from_bytes(await _read(self.connection, 4)))
         return frames.Reader(response[4 + flexible:]).value(kind, flexible)
 
     async def _connect(self) -> socket.socket:

@@ -61,6 +61,9 @@ def test_thirty_seeds_cover_the_conditions_of_harm():
     assert {it.waiting.is_transactional for day in days for it in day.rounds if it.waiting} == {False, True}
     works = [(day.host, work) for day in days for it in day.rounds for work in it.works]
     assert {it.api for _, it in works if isinstance(it, rounds.Lookups)} == {"Metadata", "ListOffsets"}
+    links = [(host, it) for host, it in works if isinstance(it, rounds.Links)]
+    assert {(it.acks, it.is_stalled) for _, it in links} == {(0, False), (0, True), (1, False), (1, True)}
+    assert any(it.clients * host.footprint_bytes(it.value_bytes) > 0.75 * host.free_bytes() > 50 * rounds.MIB for host, it in links)
     writers = [(host, it) for host, it in works if isinstance(it, rounds.Writers)]
     assert {it.codec for _, it in writers} == {it.topic_codec for _, it in writers} == set(CODECS)
     kinds = {(bool(it.headers), 0 < it.keys < it.records, it.codec == it.topic_codec, it.is_transactional) for _, it in writers}

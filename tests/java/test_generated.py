@@ -32,9 +32,17 @@ def test_consumers_that_restart_within_their_first_fetch_read_from_every_broker(
     compare(test, weir_jar, application, application_runs.faults)
 
 
+def test_thirty_services_cover_the_conditions_of_harm(test):
+    services = [applications.generate_service(it) for it in range(30)]
+    equal({(it.filling, it.pause) for it in services} >= {("fetches", "early"), ("fetches", "late"), ("data", "none"), ("data", "late")}, True, "pauses")
+    equal({it.acks for it in services if it.burst_records}, {"0", "all"}, "the producers' acks")
+    equal(max(100 * (it.kept_bytes + applications.BASE_BYTES // 2 + 100) // (it.heap_mib << 20) for it in services), 92, "the fullest heap")
+    test.prove("thirty services pause partitions, send with acks=0, and fill up to 92 % of their heaps")
+
+
 @pytest.mark.seconds(30)
 @pytest.mark.parametrize("seed", range(30))
-def test_a_service_whose_heap_has_room_does_not_notice_memory_auto(test, seed):
+def test_a_service_that_works_without_the_agent_does_not_notice_memory_auto(test, seed):
     service = applications.generate_service(seed)
     print(service)
     with application_runs.deployed_service(test, service) as deployment:

@@ -21,7 +21,7 @@ SERVICE_RECORDS = 60_000
 BATCH_PERCENTS = (70, 80, 90, 100)
 # What two runs of the same program may differ by, with the classes of an agent.
 NOISE_BYTES = 3 * MIB
-# A service whose live heap stays below this share must not notice the agent.
+# The live heap of a roomy service stays below this share.
 HEALTHY_SHARE = 0.7
 
 
@@ -60,7 +60,6 @@ class ServiceRun:
     live_bytes: int  # The highest sample, or 0 for a run without samples.
     held_ms: int
     forced_ms: int
-    uptime_ms: int
 
 
 def round_records(application: Application) -> int:
@@ -162,13 +161,14 @@ def run_service(test, service: Service, deployment: list[str], jar: Path | None,
 
 def harms(service: Service, limited: ServiceRun, stock: ServiceRun) -> list[str]:
     """What a service has noticed of the agent. Its polls have a fixed cost, so their size stands for its throughput on any machine."""
-    check(0 < stock.live_bytes < HEALTHY_SHARE * service.heap_mib * MIB and stock.failed_sends == stock.withheld_polls == 0,
+    check(0 < stock.live_bytes < (HEALTHY_SHARE if service.filling == "roomy" else 1) * service.heap_mib * MIB
+          and stock.failed_sends == stock.withheld_polls == 0,
           f"the service is not healthy without the agent: {stock}")
     found = {
         "a send fails": limited.failed_sends > 0,
         "a poll is empty while records remain": limited.withheld_polls > 0 or limited.held_ms > 0,
         "the polls are too small": limited.records * stock.polls < 0.8 * stock.records * limited.polls,
-        "forced collections take over 5 % of the time": limited.forced_ms > 0.05 * limited.uptime_ms}
+        "a collection is forced": limited.forced_ms > 0}
     return [name for name, applies in found.items() if applies]
 
 

@@ -13,6 +13,10 @@ PATTERNS = ("steady", "workers", "aligned", "seeking", "idling", "restarting")
 MAX_HOT_PARTITIONS, MAX_BATCHES = 600, 30_000
 KEEPING = ("cache", "window", "late_cache", "batch", "nothing")
 COLLECTORS = {8: ("Serial", "Parallel", "G1"), 17: ("Serial", "Parallel", "G1", "Z"), 25: ("Serial", "Parallel", "G1", "Z")}
+# What fills a service's heap: nothing, its own data, or the fetches of many partitions.
+FILLINGS = ("roomy", "data", "fetches")
+# By collector: the largest percentage of -Xmx that data can fill while the service still does more than collect.
+FULLEST = {"G1": 92, "Serial": 85, "Parallel": 70, "Z": 70}
 # The classes and the clients of a service, and the future and the callback of a record that it sends.
 BASE_BYTES, SENT_RECORD_BYTES = 10 * MIB, 200
 MAX_BURST_RECORDS, MAX_BURST_BYTES = 100_000, 80 * MIB
@@ -104,9 +108,14 @@ class Service:
 
     It keeps `kept_bytes`: a cache that it loads before its first poll or after it, a sliding window of its parsed records, or batches of
     them. Twice, its producers send a burst that fits in buffer.memory. Nothing is acknowledged meanwhile, because the sender holds a
-    lock that the callbacks take, or because the broker pauses."""
+    lock that the callbacks take, or because the broker pauses.
+
+    Each consumer may pause its first partition for ever: `early`, before its first poll, or `late`, with unread records."""
 
     application: Application
+    filling: str
+    pause: str
+    acks: str
     jdk: int
     collector: str
     heap_mib: int
@@ -124,7 +133,7 @@ class Service:
     @property
     def linked_bytes(self) -> int:
         """The part of a cache that is a list of small objects. It makes a concurrent cycle as long as one over a much larger heap."""
-        return min(self.kept_bytes, 100 * MIB) * (self.keeping == "cache" and self.collector == "Z")
+        return min(self.kept_bytes, 100 * MIB) * (self.keeping == "cache" and self.collector == "Z" and self.filling == "roomy")
 
     def __str__(self) -> str:
         words = {**vars(self), "linked_bytes": self.linked_bytes}
@@ -132,7 +141,36 @@ class Service:
 
 
 def generate_service(seed: int) -> Service:
-    """A service whose polls, burst and data together should fill 45 to 62 % of its heap. Consecutive seeds take KEEPING in turn."""
+    """Consecutive seeds take KEEPING in turn, and each such round takes the next of FILLINGS."""
+    filling = FILLINGS[seed // len(KEEPING) % len(FILLINGS)]
+    return _roomy_service(seed) if filling == "roomy" else _filled_service(seed, filling)
+
+
+def _filled_service(seed: int, filling: str) -> Service:
+    """One consumer beside data that fills up to 92 % of the heap, or whose fetches and data together fill 80 % of it."""
+    choose, keeping, is_wide = random.Random(seed).choice, KEEPING[seed % len(KEEPING)], filling == "fetches"
+    jdk, pause = choose(tuple(COLLECTORS)), choose(("early", "late") if is_wide else ("none", "early", "late"))
+    collector = "G1" if is_wide else choose(("G1", "G1", *COLLECTORS[jdk]))
+    heap_mib = 128 if is_wide and keeping == "nothing" else 256
+    partitions = (48 if pause == "early" else 24) if is_wide else 1 + (pause != "none")
+    application = Application(
+        seed=seed, consumers=1, threads=1, brokers=1, partitions=partitions, hot_partitions=partitions, backlog_batches=60, batch_records=20,
+        record_bytes=5000, ratio=1, codec="none", poll_records=500, pattern="steady", poll_ms=20, period_polls=1)
+    # The stock consumer holds one response while it receives the next, and a third for a partition that it has paused late.
+    fetched_bytes = (2 + (pause == "late")) * application.stock_bytes
+    percent = 80 if is_wide else min(FULLEST[collector], choose((80, 85, 89, 92, 92)))
+    kept_bytes = heap_mib * MIB * percent // 100 - (BASE_BYTES + fetched_bytes if is_wide else BASE_BYTES // 2)
+    burst_bytes = 0 if is_wide else heap_mib * MIB * (FULLEST[collector] + 1 - percent) // 100
+    return Service(
+        application=application, filling=filling, pause=pause, acks=choose(("0", "all")), jdk=jdk, collector=collector, heap_mib=heap_mib,
+        # A service that keeps no records still has its data.
+        keeping="cache" if keeping == "nothing" else keeping, kept_bytes=max(0, kept_bytes), growth=1, producers=int(not is_wide),
+        burst_records=burst_bytes // (1000 + SENT_RECORD_BYTES), sent_bytes=1000, sent_codec="none", callbacks_keep=False,
+        obstacle=choose(("lock", "pause")), max_block_ms=choose((1000, 2000)))
+
+
+def _roomy_service(seed: int) -> Service:
+    """A service whose polls, burst and data together should fill 45 to 62 % of its heap."""
     choose, keeping = random.Random(seed).choice, KEEPING[seed % len(KEEPING)]
     jdk = choose(tuple(COLLECTORS))
     collector, heap_mib = choose(COLLECTORS[jdk]), choose((128, 128, 256, *([] if keeping in ("batch", "nothing") else [512, 1024, 4096])))
@@ -155,11 +193,12 @@ def generate_service(seed: int) -> Service:
     producers, sent_bytes, callbacks_keep = choose((1, 4) if is_sender else (0, 1, 1, 4)), choose((100, 1000, 1000)), choose((False, False, True))
     burst_bytes = min(MAX_BURST_BYTES, free_bytes * (100 if keeping == "nothing" else choose((20, 50, 80))) // 100) * (producers > 0)
     return Service(
-        application=application, jdk=jdk, collector=collector, heap_mib=heap_mib, keeping=keeping,
+        application=application, filling="roomy", jdk=jdk, collector=collector, heap_mib=heap_mib, keeping=keeping,
         kept_bytes=0 if keeping == "nothing" else free_bytes - burst_bytes, growth=choose((1, 1, 4)), producers=producers,
         burst_records=min(MAX_BURST_RECORDS, burst_bytes // (sent_bytes * (1 + callbacks_keep) + SENT_RECORD_BYTES)), sent_bytes=sent_bytes,
         sent_codec=choose(("none", "none", "lz4")), callbacks_keep=callbacks_keep, obstacle=choose(("lock", "pause")),
-        max_block_ms=choose((200, 1000, 2000, 2000, 2000, 10_000)))
+        max_block_ms=choose((200, 1000, 2000, 2000, 2000, 10_000)), pause=choose(("none", "early")) if partitions > 1 else "none",
+        acks=choose(("0", "all")))
 
 
 if __name__ == "__main__":

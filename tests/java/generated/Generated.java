@@ -171,6 +171,9 @@ public final class Generated {
             consumer.assign(partitions);
             partitions.forEach(it -> consumer.seek(it, offsets[it.partition()]));
         }
+        if (service != null && (WORDS.get("pause").equals("early") || WORDS.get("pause").equals("late") && offsets[0] > 0)) {
+            consumer.pause(partitions.subList(0, 1));
+        }
         polled = null;
         polled = consumer.poll(timeout);
         long recordNanos = number("poll_ms") * 1_000_000L / number("poll_records");
@@ -206,7 +209,7 @@ public final class Generated {
         }
         if (count > 0) {
             POLLS.incrementAndGet();
-        } else if (Arrays.stream(offsets).anyMatch(it -> it % batchRecords != 0)) {
+        } else if (Arrays.stream(offsets).skip(consumer.paused().size()).anyMatch(it -> it % batchRecords != 0)) {
             WITHHELD_POLLS.incrementAndGet();
         }
         return count > 0 ? number("poll_ms") * 1_000_000L : 0;

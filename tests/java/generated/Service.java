@@ -1,4 +1,3 @@
-import java.lang.management.ManagementFactory;
 import java.util.ArrayDeque;
 import java.util.ArrayList;
 import java.util.Arrays;
@@ -68,10 +67,9 @@ public final class Service {
         }
         awaitRecords(goal);
         System.out.printf("{\"ms\": %d, \"records\": %d, \"polls\": %d, \"withheld_polls\": %d, \"failed_sends\": %d, \"live_bytes\": %d, "
-            + "\"held_ms\": %d, \"forced_ms\": %d, \"uptime_ms\": %d}%n", (Generated.now() - startNanos) / 1_000_000,
+            + "\"held_ms\": %d, \"forced_ms\": %d}%n", (Generated.now() - startNanos) / 1_000_000,
             Generated.RECORDS.get() - earlierRecords, Generated.POLLS.get() - earlierPolls, Generated.WITHHELD_POLLS.get(),
-            FAILED_SENDS.get(), liveBytes, Generated.agent("GuardHeldMs"), Generated.agent("ForcedCollectionMs"),
-            ManagementFactory.getRuntimeMXBean().getUptime());
+            FAILED_SENDS.get(), liveBytes, Generated.agent("GuardHeldMs"), Generated.agent("ForcedCollectionMs"));
         Runtime.getRuntime().halt(0);
     }
 
@@ -125,6 +123,7 @@ public final class Service {
     private static KafkaProducer<byte[], byte[]> producer() {
         Map<String, Object> settings = new HashMap<>();
         settings.put("bootstrap.servers", word("target"));
+        settings.put("acks", word("acks"));
         settings.put("max.block.ms", word("max_block_ms"));
         settings.put("compression.type", word("sent_codec"));
         settings.put("buffer.memory", 128L << 20);
