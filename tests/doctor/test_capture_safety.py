@@ -57,7 +57,7 @@ def test_capture_keeps_secrets_and_ignores_links(check):
             path.chmod(0o755)
         user = {"user": NOBODY, "group": NOBODY, "extra_groups": []} if os.geteuid() == 0 else {}
         command = ["java", "-Xmx32m", f"-Djavax.net.ssl.keyStorePassword={SECRET}", f"-XX:OnError=notify {SECRET}",
-                   "-cp", ".", "kafka.Kafka", "server.properties", "--override", f"ssl.key.password={SECRET}",
+                   f"-Dfile.store.pw={SECRET}", "-cp", ".", "kafka.Kafka", "server.properties", "--override", f"ssl.key.password={SECRET}",
                    "--override", "num.io.threads=9"]
         with subprocess.Popen(command, cwd=base, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, **user) as jvm:
             try:
@@ -130,3 +130,26 @@ def test_capture_reads_the_live_configuration_and_the_topics_limits(test, scratc
     check("every file is understood", not report["summary"]["unread"], report["files"])
     checks = json.loads(test.run(brokers.BINARY, "doctor", "--verify", scratch / "evidence", "--format", "json", ok=False))["checks"]
     check("replication is checked", [it["outcome"] for it in checks if it["id"] == "replication"] == ["passes"], checks)
+
+
+@pytest.mark.parametrize("mode", [[], ["--verbose"], ["--format", "html"], ["--format", "json"], ["--verify"], ["--compare"]], ids=" ".join)
+def test_no_report_quotes_a_record_or_a_property(scratch, mode):
+    entry, record = "[2026-12-01 10:00:00,000]", f'{{"account":"{SECRET}"}}'
+    files = {
+        "app.log": f"{entry} WARN Skipping the record of {SECRET} with {record} (example.Listener)\n" * 20
+                   + f"{entry} WARN A memory leak of {SECRET} (example.Pool)\n"
+                   + f'{entry} [user={SECRET}] ERROR Failed with java.lang.OutOfMemoryError: Java heap space at the key {SECRET}\n'
+                   + f'{entry} ERROR Exception in thread "main" for {record}\njava.lang.OutOfMemoryError: no space for {record}\n',
+        "server.properties": f"{SETTINGS}plugin.login={SECRET}\nplugin.login=other-{SECRET}\n",
+        "flags.txt": f"7:\n-XX:+UseG1GC {SECRET} -XX:MaxHeapSize=1073741824\n",
+        "command.txt": f"7:\nVM Arguments:\njvm_args: -Xmx1g -Dfile.store.pw={SECRET}\n{SECRET}\njava_command: app.Main {SECRET}\n",
+        "properties.txt": f"7:\njava.version=25\nos.login={SECRET}\n",
+        "metrics.prom": f'# TYPE jvm_buffer_pool_used_bytes gauge\njvm_buffer_pool_used_bytes{{pool="direct",key="{SECRET}\n',
+    }
+    for folder, suffix in (("before", ""), ("after", "2")):
+        (scratch / folder).mkdir()
+        for name, text in files.items():
+            (scratch / folder / name).write_text(text.replace(SECRET, SECRET + suffix))
+    folders = ["before", "after"] if mode == ["--compare"] else ["before"]
+    done = subprocess.run([brokers.BINARY, "doctor", *mode, *folders], cwd=scratch, check=False, capture_output=True, text=True, timeout=120)
+    assert done.stdout and SECRET not in done.stdout + done.stderr

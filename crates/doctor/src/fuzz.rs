@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::account::{Account, Class};
 use crate::diagnosis::{self, Diagnosis};
 use crate::evidence::{self, Bundle, MAX_PROBLEMS, Problem};
-use crate::heap::{Heap, Options, Progress};
+use crate::heap::{Options, Progress};
 use crate::hprof::Origin;
 use crate::language::Language;
 use crate::model::Dump;
@@ -116,11 +116,14 @@ fn check_page(page: &str) {
 
 /// A heap dump, plain or gzip: read, accounted for and reported. The sums must agree with each other, whatever it is.
 pub fn fuzz_heap_dump(data: &[u8]) {
-    let origin = Origin::of_bytes(Path::new("fuzz"), data.to_vec());
-    let options = Options { threads: 1, limit_bytes: 1 << 20, ..Options::default() };
-    let Ok(heap) = Heap::read(&origin, &options, &Progress::default()) else { return };
+    let Ok(origin) = Origin::of_bytes(Path::new("fuzz"), data) else { return };
+    let options = Options { threads: 1, limit_bytes: 1 << 20 };
+    let Ok((heap, used)) = crate::graph::read(&origin, &options, |_, _| true, &Progress::default(), &|_| ())
+    else {
+        return;
+    };
     let mut bundle = Bundle::default();
-    bundle.heaps.extend(crate::graph::analyze(&origin, &heap, |_| true, &Progress::default(), &|_| ()));
+    bundle.heaps.extend(used);
     for holders in bundle.heaps.iter().flat_map(|heap| &heap.holders) {
         assert!(holders.largest.iter().map(|holder| holder.bytes).sum::<u64>() <= holders.live_bytes);
         assert!(holders.largest.iter().all(|holder| holder.retained_bytes <= holder.bytes));

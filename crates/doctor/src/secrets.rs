@@ -30,10 +30,15 @@ pub fn is_harmless(name: &str, value: &str) -> bool {
         None if is_secret(&name) => false,
         None => {
             let of_jvm = pattern!(
-                r"^(?:java\.(?:vm|version|vendor|home|runtime|specification|class|io)\b|os\.|file\.|sun\.(?:arch|nio)\.",
-                r"|jdk\.nio\.|(?:.*\.)?io\.netty\.|kafka\.logs\.dir$)",
+                r"^(?:java\.(?:(?:vm\.)?(?:runtime\.|specification\.)?(?:name|version|vendor|info)|home|class\.path|io\.tmpdir)",
+                r"|os\.(?:name|arch|version)|file\.encoding|sun\.arch\.data\.model|jdk\.nio\.maxCachedBufferSize|kafka\.logs\.dir",
+                r"|(?:[\w.]+\.)?io\.netty\.(?:leakDetection\.level|allocator\.type))$",
             );
-            let of_amount = pattern!(r"(?i)(?:size|bytes?|threads?|count|memory|ms|enabled?|port)$");
+            // The last word of the name must be a unit, so `account` and `passport` do not match.
+            let of_amount = pattern!(
+                r"(?:(?i:(?:^|[._-])(?:size|bytes?|threads?|count|memory|ms|enabled?|port)|buffersize)|Size|Bytes?|Threads|Memory)$",
+                r"|^(?:sun\.nio|jdk\.nio|(?:[\w.]+\.)?io\.netty)\.",
+            );
             of_jvm.is_match(&name) || (is_quantity && of_amount.is_match(&name))
         }
     };
@@ -82,6 +87,10 @@ mod tests {
             "javax.net.ssl.trustStorePassword",
             "x.basic.auth.user.info",
             "plugin.login",
+            "file.store.pw",
+            "java.io.pw",
+            "os.login",
+            "bank.account",
         ] {
             assert!(!is_harmless(name, "123456"), "{name}");
         }

@@ -15,6 +15,7 @@ use weir_doctor::diagnosis::Diagnosis;
 use weir_doctor::evidence::{Bundle, Scope};
 use weir_doctor::heap::{Heap, Options, Progress};
 use weir_doctor::hprof::Origin;
+use weir_doctor::{DoctorError, graph};
 use weir_testkit::WithoutHarness;
 use writer::{CACHED, GARBAGE, IN_FLIGHT, LEAKED, Shape, Value, Writer, broker};
 
@@ -22,9 +23,14 @@ use writer::{CACHED, GARBAGE, IN_FLIGHT, LEAKED, Shape, Value, Writer, broker};
 static ALLOCATOR: WithoutHarness<CountingAllocator<System>> = WithoutHarness(CountingAllocator::new(System));
 
 const BUFFERS: usize = 40_000;
-/// The doctor's fixed memory allowance: the read buffers and tables of two threads, the chunk index and the classes.
+/// The doctor's fixed memory allowance: the read buffers and tables of two threads and the classes.
 const FIXED_BYTES: u64 = 8 << 20;
 const BYTES_EACH: u64 = 400;
+
+/// Reads a dump as for a failure of direct memory.
+fn read_native(origin: &Origin, options: &Options) -> Result<Heap, DoctorError> {
+    Ok(graph::read(origin, options, |_, _| false, &Progress::default(), &|_| ())?.0)
+}
 
 /// A dump of the synthetic broker with many extra buffers, half of them in a list and half in an array.
 fn with_many() -> Vec<u8> {
@@ -92,7 +98,7 @@ fn a_hostile_dump_costs_a_fixed_sum(options: &Options) {
     std::fs::write(&path, hostile()).unwrap();
     let at_start = allocated_bytes();
     reset_peaks();
-    let heap = Heap::read(&Origin::open(&path).unwrap(), options, &Progress::default()).unwrap();
+    let heap = read_native(&Origin::open(&path, &|_| ()).unwrap(), options).unwrap();
     let peak = peak_allocated_bytes() - at_start;
     assert!(heap.condition.overflow && !heap.condition.is_complete(), "{:?}", heap.condition);
     assert!(peak < HOSTILE_BYTES, "{peak} bytes");
@@ -193,7 +199,7 @@ fn tens_of_thousands_of_buffers_cost_some_hundred_bytes_each() {
     let options = Options { threads: 2, ..Options::default() };
     let at_start = allocated_bytes();
     reset_peaks();
-    let heap = Heap::read(&Origin::open(&path).unwrap(), &options, &Progress::default()).unwrap();
+    let heap = read_native(&Origin::open(&path, &|_| ()).unwrap(), &options).unwrap();
     let account = Account::of(&heap);
     let peak = peak_allocated_bytes() - at_start;
 

@@ -160,6 +160,9 @@ fn threads(heap: &Heap, account: &Account) -> (Holds, Text) {
 }
 
 fn in_flight(heap: &Heap) -> (Holds, Text) {
+    if let Some(why) = &heap.condition.no_graph {
+        return (Holds::No, why.clone());
+    }
     let damage = damage(heap);
     match (heap.condition.thread_roots, heap.condition.is_complete()) {
         (0, true) => (Holds::No, text!("the dump has no stacks", "转储中没有线程栈")),
@@ -172,6 +175,9 @@ fn in_flight(heap: &Heap) -> (Holds, Text) {
 }
 
 fn holders(heap: &Heap) -> (Holds, Text) {
+    if let Some(why) = &heap.condition.no_graph {
+        return (Holds::No, why.clone());
+    }
     if heap.condition.proves_garbage() {
         return (Holds::Yes, text!("every reference in the dump was examined", "已检查转储中的每个引用"));
     }

@@ -226,7 +226,7 @@ impl Account {
                 Books::None => {}
             }
             let Held::Objects(holder) = &allocation.held else { continue };
-            let owner = owners.entry((holder.owner.as_str(), class)).or_insert_with(|| Owner {
+            let owner = owners.entry((&*holder.owner, class)).or_insert_with(|| Owner {
                 name: holder.owner.to_string(),
                 class,
                 sum: Sum::default(),

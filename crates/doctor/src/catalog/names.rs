@@ -42,6 +42,13 @@ pub(crate) fn is_kafka(class: &str) -> bool {
     class.starts_with("kafka.") || class.contains("org.apache.kafka.")
 }
 
+/// Whether a class is a part of the JDK, or a collection of Scala.
+pub(crate) fn is_jdk(class: &str) -> bool {
+    ["java.", "javax.", "jdk.", "sun.", "com.sun.", "scala.collection."]
+        .iter()
+        .any(|begin| class.starts_with(begin))
+}
+
 /// The framework that a class or a field belongs to, if that framework creates Kafka clients by itself.
 pub(crate) fn framework(name: &str) -> Option<&'static str> {
     const PACKAGES: [(&str, &str); 17] = [

@@ -101,6 +101,11 @@ pub(crate) const CLEANER: [&str; 2] = [
     "The log cleaner allocates its whole dedupe buffer at startup, even if no topic is compacted.",
     "日志清理器在启动时一次性分配整个去重缓冲区，即使没有任何主题需要压缩。",
 ];
+const STORED_RECORD: [&str; 2] = [
+    "larger records are then rejected; one that is already stored keeps its partition from being compacted, until the limit and \
+     the heap admit it",
+    "更大的记录将被拒绝；若这样的记录已经写入，其分区将不再被压缩，直到上限和堆都能容纳它",
+];
 const PURGATORY: &str =
     kafka!("server-common/src/main/java/org/apache/kafka/server/purgatory/DelayedOperationPurgatory");
 /// An unclosed consumer is garbage collected, but its metrics keep its `Selector` and `JmxReporter` alive.
@@ -208,8 +213,10 @@ pub(crate) static CAUSES: &[Cause] = &[
                 "make the clients reuse producers, or disable enable.idempotence in short-lived ones; a lower \
                  producer.id.expiration.ms removes their state sooner",
                 "让客户端复用生产者，或在短生命周期的生产者中关闭 enable.idempotence；降低 producer.id.expiration.ms 可更早清除其状态",
-            ),
-            SET.sets(&[("producer.id.expiration.ms", Fixed(3_600_000))]).without_restart(),
+            )
+                .costs("without idempotence, a retry can store a record twice", "关闭幂等性后，重试可能把一条记录写入两次"),
+            SET.sets(&[("producer.id.expiration.ms", Fixed(3_600_000))]).without_restart()
+                .costs("the broker no longer detects the duplicates of a producer that was idle for longer", "对空闲更久的生产者，Broker 不再能识别其重复记录"),
         ],
         ..ROW
     },
@@ -242,8 +249,10 @@ pub(crate) static CAUSES: &[Cause] = &[
             online(
                 "give each application a stable group.id, and delete the unused groups (kafka-consumer-groups.sh --delete)",
                 "让每个应用使用固定的 group.id，并删除不用的消费组（kafka-consumer-groups.sh --delete）",
-            ),
-            LOWER.sets(&[("offsets.retention.minutes", Lower)]),
+            )
+                .costs("a deleted group loses its committed offsets", "被删除的消费组会丢失已提交的位移"),
+            LOWER.sets(&[("offsets.retention.minutes", Lower)])
+                .costs("a group that is idle for longer loses its committed offsets", "空闲更久的消费组会丢失已提交的位移"),
         ],
         ..ROW
     },
@@ -260,7 +269,8 @@ pub(crate) static CAUSES: &[Cause] = &[
         ],
         fixes: &[
             online("make the producers reuse their transactional.id", "让生产者复用其 transactional.id"),
-            LOWER.sets(&[("transactional.id.expiration.ms", Lower)]),
+            LOWER.sets(&[("transactional.id.expiration.ms", Lower)])
+                .costs("a producer that is idle for longer fails its next transaction", "空闲更久的生产者的下一个事务会失败"),
         ],
         ..ROW
     },
@@ -280,7 +290,8 @@ pub(crate) static CAUSES: &[Cause] = &[
             "Fetch sessions are limited by their number, and each keeps an entry for every partition that it reads.",
             "拉取会话只限个数，每个会话为它读取的每个分区保留一个条目。",
         ],
-        fixes: &[SET.sets(&[("max.incremental.fetch.session.cache.slots", Entries)]).tested_by("fetch_sessions")],
+        fixes: &[SET.sets(&[("max.incremental.fetch.session.cache.slots", Entries)]).tested_by("fetch_sessions")
+                .costs("clients without a session list all their partitions in every fetch", "没有会话的客户端每次拉取都要列出全部分区")],
         ..ROW
     },
     Cause {
@@ -364,7 +375,8 @@ pub(crate) static CAUSES: &[Cause] = &[
             "The remote index cache keeps an entry for every segment that was read.",
             "远程索引缓存为读过的每个日志段保留一个条目。",
         ],
-        fixes: &[LOWER.sets(&[("remote.log.index.file.cache.total.size.bytes", Lower)]).without_restart()],
+        fixes: &[LOWER.sets(&[("remote.log.index.file.cache.total.size.bytes", Lower)]).without_restart()
+                .costs("remote reads download indexes more often", "远程读取会更频繁地下载索引")],
         ..ROW
     },
     Cause {
@@ -379,7 +391,8 @@ pub(crate) static CAUSES: &[Cause] = &[
             online(
                 "keep fewer remote segments: raise segment.bytes and segment.ms, or lower retention.ms",
                 "减少远程日志段：提高 segment.bytes 和 segment.ms，或降低 retention.ms",
-            ),
+            )
+                .costs("a lower retention deletes records for good", "缩短保留时间会永久删除记录"),
             RAISE_HEAP,
         ],
         ..ROW
@@ -426,7 +439,8 @@ pub(crate) static CAUSES: &[Cause] = &[
         methods: &["SkimpyOffsetMap.<init>"],
         is_fixed: true,
         cause: CLEANER,
-        fixes: &[SET.sets(&[("log.cleaner.dedupe.buffer.size", Each)]).tested_by("cleaner_threads"), RAISE_HEAP],
+        fixes: &[SET.sets(&[("log.cleaner.dedupe.buffer.size", Each)]).tested_by("cleaner_threads")
+                .costs("a partition with many keys then needs more passes to be compacted", "键很多的分区需要更多轮才能完成压缩"), RAISE_HEAP],
         ..ROW
     },
     FETCHES,
@@ -458,7 +472,8 @@ pub(crate) static CAUSES: &[Cause] = &[
             "set {0} (cache.max.bytes.buffering before 3.4)",
             "设置 {0}（3.4 之前为 cache.max.bytes.buffering）",
         )
-        .sets(&[("statestore.cache.max.bytes", Each)]).tested_by("streams_cache")],
+        .sets(&[("statestore.cache.max.bytes", Each)]).tested_by("streams_cache")
+                .costs("a smaller cache forwards more intermediate results, and writes more to the changelog", "缓存越小，向下游转发的中间结果和写入 changelog 的记录就越多")],
         ..ROW
     },
     Cause {
@@ -478,7 +493,8 @@ pub(crate) static CAUSES: &[Cause] = &[
         fixes: &[restart(
             "use a persistent store or a shorter retention; if it has more entries than its retention explains, close its iterators",
             "改用持久化存储或更短的保留时间；若条目数超出保留时间所能解释的范围，则关闭其迭代器",
-        )],
+        )
+                .costs("a persistent store needs disk and native memory; a shorter retention drops older data", "持久化存储需要磁盘和堆外内存；缩短保留时间会丢弃较早的数据")],
         ..ROW
     },
     Cause {
@@ -648,10 +664,10 @@ pub(crate) static CAUSES: &[Cause] = &[
         fixes: &[
             restart("upgrade to Kafka 4.2.2, 4.3.2 or 4.4.0, and set {0}", "升级到 Kafka 4.2.2、4.3.2 或 4.4.0，并设置 {0}")
                 .sets(&[("max.decompressed.message.bytes", Transfer)])
-                .costs("larger records are then rejected; a record can declare more than any heap", "更大的记录将被拒绝；记录声明的大小可以超过任何堆")
+                .costs(STORED_RECORD[0], STORED_RECORD[1])
                 .when(Before(CHECKS_SIZES)),
             SET.sets(&[("max.decompressed.message.bytes", Transfer)])
-                .costs("larger records are then rejected; a record can declare more than any heap", "更大的记录将被拒绝；记录声明的大小可以超过任何堆")
+                .costs(STORED_RECORD[0], STORED_RECORD[1])
                 .when(Since(CHECKS_SIZES)),
             CHECK_SIZES,
         ],
@@ -707,7 +723,8 @@ pub(crate) static CAUSES: &[Cause] = &[
         ],
         fixes: &[
             online("set {0}; further clients then wait for a connection", "设置 {0}；更多的客户端须等待连接")
-                .sets(&[("max.connections", Entries)]),
+                .sets(&[("max.connections", Entries)])
+                .costs("further clients then wait until a connection closes", "更多的客户端要等到有连接关闭"),
             CLOSE_CONNECTIONS,
         ],
         ..IN_BROKER
@@ -810,7 +827,6 @@ pub(crate) static CAUSES: &[Cause] = &[
         id: "s3-sink",
         is_client: true,
         frames: r"^io\.confluent\.connect\.s3\.",
-        traces: &["io.confluent.connect.s3.", "s3.part.size"],
         buffer: Some(PART),
         cause: [
             "The S3 sink holds one buffer for each open output file, that is for each topic partition and partitioner value.",
@@ -860,7 +876,6 @@ pub(crate) static CAUSES: &[Cause] = &[
         conditions: &[Multiplies(&["Tuple", "Row", "Packet", "byte[]"], 100)],
         is_client: true,
         frames: r"^(?:com\.mysql|org\.mariadb|org\.postgresql|com\.microsoft\.sqlserver|net\.sourceforge\.jtds)\..*(?:Result[sS]et|readAllResults|nextRow|receiveTuple|TDSCommand\.detach|TDSReader|executeQuery)|\.connect\.jdbc\.source\.",
-        traces: &["JdbcSourceConnector"],
         cause: [
             "The JDBC driver loads the whole result of a query unless it uses a cursor, whatever the connector's batch size.",
             "除非使用游标，JDBC 驱动会载入查询的全部结果，与连接器的批次大小无关。",
@@ -898,7 +913,6 @@ pub(crate) static CAUSES: &[Cause] = &[
         shared_by: Some(Sharers::CHANGE_QUEUES),
         is_client: true,
         frames: r"^io\.debezium\.",
-        traces: &["io.debezium.connector."],
         cause: [
             "By default, Debezium limits its queue of change events and its batches by count, not by bytes, so large rows can fill the heap.",
             "Debezium 的变更事件队列默认只限条数、不限字节，大行可能占满堆。",
@@ -1244,7 +1258,11 @@ const SINK: Cause = Cause {
             "set {0} in the worker, so that the task flushes {field} sooner",
             "在 Worker 中设置 {0}，让任务更早刷写 {field}",
         )
-        .sets(&[("offset.flush.interval.ms", Fixed(1_000))]),
+        .sets(&[("offset.flush.interval.ms", Fixed(1_000))])
+        .costs(
+            "every connector of the worker then commits more often, and may write smaller files",
+            "该 Worker 的所有连接器都会更频繁地提交，写出的文件可能更小",
+        ),
         restart(
             "make the task remove the records from {field} when it flushes",
             "让任务在刷写时移除 {field} 中的记录",

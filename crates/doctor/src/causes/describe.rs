@@ -1,9 +1,9 @@
 //! Describes a holder of the heap in sentences: its size, its measured facts, and the threads that drain it.
 
 use crate::catalog::condition::Condition;
+use crate::catalog::is_jdk;
 use crate::format::{exact, human, percent};
 use crate::graph::{Clients, FailedThread, Holder, OnStack, SourceKind, Sources, Workers, short, short_step};
-use crate::heap::naming::is_jdk;
 use crate::language::{Text, text};
 use crate::pattern::pattern;
 
@@ -81,6 +81,7 @@ pub(crate) fn facts(holder: &Holder, failed: Option<&FailedThread>) -> Vec<Text>
         waiting(holder),
         nested(holder),
         last,
+        holder.compared.as_ref().map(super::entries::describe),
     ];
     all.into_iter().flatten().collect()
 }

@@ -1,8 +1,7 @@
 //! The most that a consumer's fetches can hold: min(brokers × fetch.max.bytes, partitions × max.partition.fetch.bytes).
 
 use crate::catalog::{CONSUMER_LIMIT, Gauge};
-use crate::language::{Text, text};
-use crate::model::{Model, Proof, agent};
+use crate::model::{Model, agent};
 
 pub(crate) const DEFAULT_FETCH_BYTES: u64 = 50 << 20;
 pub(crate) const DEFAULT_PARTITION_BYTES: u64 = 1 << 20;
@@ -21,80 +20,33 @@ pub(crate) struct Fetches {
     pub(crate) is_assumed: bool,
     /// Whether one of the consumer's fetch size settings is above its default.
     pub(crate) is_raised: bool,
-    pub(crate) formula: Text,
-    pub(crate) evidence: Vec<Proof>,
 }
 
 impl Fetches {
     pub(crate) fn of(model: &Model<'_>) -> Self {
         let Model { facts, details, .. } = *model;
-        let is_broker = facts.has_broker();
-        let mut evidence = Vec::new();
-        let mut setting = |name: &str, default: u64| {
+        let setting = |name: &str| {
             // A `fetch.max.bytes` that is quoted without context is parsed as the broker's property of that name, so look
             // there too unless the process is a broker.
-            let alone = facts.settings().filter(|_| !is_broker).and_then(|found| {
-                Some((found.file, found.value.line(name)?, found.value.text(name)?.parse().ok()?))
-            });
-            match details
-                .foreign_settings
-                .get(name)
-                .map(|found| (found.file, found.line, found.value))
-                .or(alone)
-            {
-                Some((file, line, value)) => {
-                    evidence.push(facts.proof(file, line, format!("{name}={value}")));
-                    (value, true, format!("{name}={value}").into())
-                }
-                None => (
-                    default,
-                    false,
-                    text!("{name}={default} (default assumed)", "{name}={default}（假定为默认值）"),
-                ),
-            }
+            let alone = || facts.settings().filter(|_| !facts.has_broker())?.value.text(name)?.parse().ok();
+            details.foreign_settings.get(name).map(|found| found.value).or_else(alone)
         };
-        let (fetch, is_given, fetch_text) = setting("fetch.max.bytes", DEFAULT_FETCH_BYTES);
-        let (partition, is_partition_given, partition_text) =
-            setting("max.partition.fetch.bytes", DEFAULT_PARTITION_BYTES);
+        let (given, given_partition) = (setting("fetch.max.bytes"), setting("max.partition.fetch.bytes"));
+        let (fetch, partition) =
+            (given.unwrap_or(DEFAULT_FETCH_BYTES), given_partition.unwrap_or(DEFAULT_PARTITION_BYTES));
         let count = |gauge| details.gauges.get(&gauge).map(|found| found.value).filter(|count| *count > 0);
-        let (brokers, brokers_text) = match count(Gauge::Brokers) {
-            Some(brokers) => (brokers, text!("{brokers} brokers", "{brokers} 个 Broker")),
-            None => (
-                ASSUMED_BROKERS,
-                text!("{ASSUMED_BROKERS} brokers (assumed)", "{ASSUMED_BROKERS} 个 Broker（假定）"),
-            ),
-        };
-        let partitions = count(Gauge::AssignedPartitions);
-        let partitions_text = partitions
-            .map_or(text!("partitions (count unknown)", "分区数（未知）"), |count| {
-                text!("{count} partitions", "{count} 个分区")
-            });
-        let worst = brokers
-            .saturating_mul(fetch)
-            .min(partitions.map_or(u64::MAX, |count| count.saturating_mul(partition)));
-        let formula = text!(
-            "the smaller of {brokers_text} × {fetch_text} and {partitions_text} × {partition_text}",
-            "{brokers_text} × {fetch_text} 与 {partitions_text} × {partition_text} 中的较小者";
-            brokers_text, fetch_text, partitions_text, partition_text
-        );
+        let brokers = count(Gauge::Brokers).unwrap_or(ASSUMED_BROKERS);
+        let of_partitions =
+            count(Gauge::AssignedPartitions).map_or(u64::MAX, |count| count.saturating_mul(partition));
+        let worst = brokers.saturating_mul(fetch).min(of_partitions);
         let is_assumed = match worst == brokers.saturating_mul(fetch) {
-            true => !is_given || count(Gauge::Brokers).is_none(),
-            false => !is_partition_given,
+            true => given.is_none() || count(Gauge::Brokers).is_none(),
+            false => given_partition.is_none(),
         };
-        let (worst, formula, is_assumed) = match model.present(CONSUMER_LIMIT).filter(|limit| *limit < worst)
-        {
-            Some(limit) => (
-                limit,
-                text!(
-                    "the most that memory= or -D{CONSUMER_LIMIT} allows",
-                    "memory= 或 -D{CONSUMER_LIMIT} 允许的上限"
-                ),
-                false,
-            ),
-            None => (worst, formula, is_assumed),
-        };
+        let limit = model.present(CONSUMER_LIMIT).filter(|limit| *limit < worst);
+        let (worst, is_assumed) = (limit.unwrap_or(worst), is_assumed && limit.is_none());
         let is_raised = fetch > DEFAULT_FETCH_BYTES || partition > DEFAULT_PARTITION_BYTES;
-        Self { worst, fetch, brokers, is_given, is_assumed, is_raised, formula, evidence }
+        Self { worst, fetch, brokers, is_given: given.is_some(), is_assumed, is_raised }
     }
 
     /// Whether a consumer's fetches alone can explain a full heap. If the settings are only assumed, they must do so beyond

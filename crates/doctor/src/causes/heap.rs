@@ -131,8 +131,8 @@ impl<'a> Measured<'a> {
         let much = (max.saturating_sub(self.fixed_bytes()) / 4).max(max / 8).max(RESERVE_BYTES);
         let row = self.allocated_for(thread);
         let is_for_suspect = suspect.is_some_and(|holder| {
-            // An array that doubles needs three times its size within one generation.
-            let was_doubling = holder.was_growing && held >= free / 6;
+            // An array that doubles needs three times its size within one generation, and may grow by more.
+            let was_doubling = holder.was_growing && (held >= free / 6 || held > self.holders.live_bytes / 2);
             // The free heap may have had no place for another of the holder's arrays.
             let largest = holder.largest_object_bytes;
             let has_large_entries = largest >= free / 4

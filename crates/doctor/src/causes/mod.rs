@@ -2,6 +2,7 @@
 //! Nothing here knows a fix.
 
 pub(crate) mod describe;
+pub(crate) mod entries;
 pub(crate) mod fetches;
 pub(crate) mod heap;
 pub(crate) mod pipeline;

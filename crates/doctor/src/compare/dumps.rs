@@ -137,7 +137,7 @@ fn file_names<'h>(dump: &Dump<'h>) -> Vec<(&'h str, &'h Allocation)> {
     let maps = dump.heap.allocations.iter().filter(|one| Class::of(one) == Class::Mapped);
     let named = maps.map(|map| match (&map.file, &map.held) {
         (Some(file), _) => (file.as_str(), map),
-        (None, Held::Objects(holder)) => (holder.owner.as_str(), map),
+        (None, Held::Objects(holder)) => (&*holder.owner, map),
         _ => (NAMELESS, map),
     });
     named.collect()

@@ -18,8 +18,7 @@ mod settings;
 
 pub use growth::Growth;
 pub use json::json as comparison_json;
-pub use sections::comparison_html;
-pub use sections::text as comparison_text;
+pub use sections::{comparison_html, text as comparison_text};
 
 use crate::account::Class;
 use crate::diagnosis::Diagnosis;

@@ -11,6 +11,8 @@ use crate::model::{Facts, LimitReason, Model};
 #[derive(Debug)]
 pub(super) struct Caveats {
     assumed: Vec<Text>,
+    /// The one assumption that the short report shows too.
+    pub(super) changed: Option<Text>,
     conflicts: Vec<Text>,
     proposed: Vec<Text>,
     /// Where the settings that decide a broker's direct memory are set.
@@ -32,8 +34,15 @@ impl Caveats {
                 || file.kinds.is_empty()
                 || settings.any(|found| !invalid_settings(&found.value).is_empty())
         });
+        let changed = bundle.details.describes_change.then(|| {
+            text!(
+                "the text describes a change, so the values here may no longer be in force",
+                "文中描述了一次变更，此处的取值可能已不再生效"
+            )
+        });
         Self {
-            assumed: assumed(model, findings),
+            assumed: changed.iter().cloned().chain(assumed(model, findings)).collect(),
+            changed,
             conflicts: match bundle.details.describes_change {
                 true => Vec::new(),
                 false => bundle.details.conflicts.iter().cloned().chain(jvm_conflicts(facts)).collect(),
@@ -75,12 +84,6 @@ fn assumed(model: &Model<'_>, findings: &[Finding]) -> Vec<Text> {
     let evidence = facts.evidence;
     let has = |id: &str| findings.iter().any(|finding| finding.id == id);
     let mut assumed = Vec::new();
-    if details.describes_change {
-        assumed.push(text!(
-            "the text describes a change, so the values here may no longer be in force",
-            "文中描述了一次变更，此处的取值可能已不再生效"
-        ));
-    }
     let has_command_line = evidence.command_lines.iter().any(|found| found.value.java_command.is_some());
     let has_flags = has_command_line
         || evidence.vm_flags.iter().any(|found| found.process_id.is_some() || found.value.all);
@@ -125,7 +128,7 @@ fn assumed(model: &Model<'_>, findings: &[Finding]) -> Vec<Text> {
     match facts.settings() {
         _ if !facts.has_broker() => {}
         Some(settings) => assumed.extend(assumptions(&settings.value)),
-        None if has("heap-exhausted") || has("cleaner-map") || has("remote-fetch-results") => assumed
+        None if has("heap-exhausted") || has("cleaner-map") => assumed
             .push(text!("Kafka's defaults for all broker settings", "Broker 的所有配置均为 Kafka 默认值")),
         None => {}
     }

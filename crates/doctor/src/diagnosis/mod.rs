@@ -6,6 +6,9 @@ mod render;
 
 use std::cmp::Reverse;
 
+use crate::account::Class;
+use crate::catalog::short_step;
+use crate::causes::{describe, entries};
 use crate::evidence::{Bundle, Sign};
 use crate::findings::{Finding, Headline, Severity, apply_rules};
 use crate::fixes::{CAPTURE, Fix};
@@ -32,6 +35,9 @@ pub struct Diagnosis {
     caveats: Caveats,
     memory: Vec<Area>,
     heaps: Vec<HeapUse>,
+    /// The steps from a GC root to the holder that the headline blames, and what its entries have in common.
+    path: Vec<String>,
+    entries: Option<Text>,
     /// Nothing was found, but the evidence does not show health either.
     is_inconclusive: bool,
 }
@@ -41,7 +47,9 @@ impl Diagnosis {
     pub fn of(bundle: &Bundle, dumps: &[Dump<'_>]) -> Self {
         let facts = Facts::of(&bundle.evidence, dumps).assuming_default_limit();
         let model = Model::of(&facts, &bundle.details, &bundle.heaps);
-        let findings = apply_rules(&model);
+        let (findings, holder) = apply_rules(&model);
+        let holder =
+            holder.filter(|_| is_about_heap(&findings) && Headline::explanation(&findings).is_none());
         let mut headline = Headline::of(&findings);
         let caveats = Caveats::of(bundle, &model, &findings);
         let is_quiet = headline.why.is_none();
@@ -57,6 +65,8 @@ impl Diagnosis {
             fixes: fixes(&findings),
             memory: memory::areas(&model),
             is_inconclusive: is_quiet && !(fits && caveats.unread.is_empty() && caveats.collect.is_empty()),
+            path: holder.map_or_else(|| buffer_path(dumps, &findings), describe::path),
+            entries: holder.and_then(|holder| holder.compared.as_ref()).map(entries::describe),
             heaps: bundle.heaps.clone(),
             headline,
             findings,
@@ -68,6 +78,23 @@ impl Diagnosis {
 /// Checks the evidence against every acceptance criterion of a fix, and fails on any critical finding.
 pub fn verify(bundle: &Bundle, dumps: &[Dump<'_>], options: &Options) -> Verification {
     judge(&Facts::of(&bundle.evidence, dumps), bundle, &Diagnosis::of(bundle, dumps).findings, options)
+}
+
+fn is_about_heap(findings: &[Finding]) -> bool {
+    findings.first().is_some_and(|first| matches!(first.id, "heap-exhausted" | "heap-retained"))
+}
+
+/// The path to the largest holder of direct buffers, if those are the cause.
+fn buffer_path(dumps: &[Dump<'_>], findings: &[Finding]) -> Vec<String> {
+    let cause =
+        Headline::explanation(findings).or(findings.first().filter(|first| first.severity != Severity::Note));
+    let owners = dumps
+        .iter()
+        .filter(|_| cause.is_some_and(|it| it.id == "held-buffers"))
+        .flat_map(|dump| &dump.account.owners);
+    let largest =
+        owners.filter(|it| matches!(it.class, Class::Held | Class::Foreign)).max_by_key(|it| it.sum.bytes);
+    largest.into_iter().flat_map(|it| &it.path).map(|step| short_step(step)).collect()
 }
 
 fn complains(bundle: &Bundle) -> bool {

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::Diagnosis;
+use super::{Diagnosis, is_about_heap};
 use crate::evidence::Evidence;
 use crate::findings::{Finding, Headline, Severity, findings_text, headline_text};
 use crate::fixes::explanation::is_unconfirmed;
@@ -14,7 +14,7 @@ use crate::model::{Dump, proof_json};
 use crate::pattern::pattern;
 use crate::report::model::{Block, Cell, Kind, Section, Table};
 use crate::report::{self, holders};
-use crate::terminal::{LABEL, Layout, labelled, wrap};
+use crate::terminal::{LABEL, Layout, labelled, text_columns, wrap};
 
 /// The most items that one caveat lists in the report's summary.
 const MAX_ITEMS: usize = 8;
@@ -25,8 +25,19 @@ impl Diagnosis {
     /// Renders the short report: what failed, the cause, fix 1 with its cost, and what limits the verdict.
     pub fn brief_text(&self, layout: Layout) -> String {
         let severity = self.headline.severity.filter(|_| !self.is_inconclusive);
-        let why = self.headline.why.as_ref().map(|why| short_cause(&layout.say(why)).into());
+        // The entries have a line of their own.
+        let entries = self.entries.as_ref().map_or(String::new(), |entries| layout.say(entries));
+        let why =
+            self.headline.why.as_ref().map(|why| layout.say(why).replace(&entries, "").replace("  ", " "));
+        let why = why.map(|why| short_cause(why.trim()).into());
         let mut out = headline_text(&Headline { severity, why, ..self.headline.clone() }, layout);
+        let path =
+            (!self.path.is_empty()).then(|| (text!("path", "路径"), one_line(&self.path, layout).into()));
+        for (label, text) in
+            path.into_iter().chain(self.entries.clone().map(|entries| (text!("entries", "条目"), entries)))
+        {
+            labelled(&mut out, layout, &layout.say(&label), &layout.say(&text));
+        }
         let first = self.fixes.first();
         // A capture ends no failure, so the fix for the best candidate follows it.
         let shown = 1 + usize::from(first.is_some_and(|fix| fix.key() == CAPTURE));
@@ -48,6 +59,7 @@ impl Diagnosis {
                 .chain(self.caveat_rows(|key| {
                     key == "unread" || (key == "conflicts" && self.failed_heap().is_none())
                 }))
+                .chain(self.caveats.changed.clone().map(|changed| (text!("changed", "已变更"), changed)))
                 .chain([(text!("more", "更多"), more)]);
         for (label, text) in rows {
             labelled(&mut out, layout, &layout.say(&label), &layout.say(&text));
@@ -98,9 +110,7 @@ impl Diagnosis {
 
     /// The heap dump that the summary shows first. It is `None` unless the report's first finding is about the heap.
     fn failed_heap(&self) -> Option<&HeapUse> {
-        let is_heap = |first: &Finding| matches!(first.id, "heap-exhausted" | "heap-retained");
-        most_telling(&self.heaps)
-            .filter(|heap| heap.holders.is_ok() && self.findings.first().is_some_and(is_heap))
+        most_telling(&self.heaps).filter(|heap| heap.holders.is_ok() && is_about_heap(&self.findings))
     }
 
     fn other_heaps(&self) -> Vec<Section> {
@@ -217,6 +227,17 @@ fn brief(fix: &Fix) -> Text {
         "; ",
         "；",
     )
+}
+
+/// A path that fits on a line. It loses steps in its middle, but keeps its root and its end.
+fn one_line(steps: &[String], layout: Layout) -> String {
+    let line = |omitted: usize| {
+        let gap = (omitted > 0).then_some("…");
+        let rest = steps[1 + omitted..].iter().map(String::as_str);
+        [steps[0].as_str()].into_iter().chain(gap).chain(rest).collect::<Vec<_>>().join(" → ")
+    };
+    let most = steps.len().saturating_sub(2);
+    line((0..most).find(|omitted| text_columns(&line(*omitted)) + LABEL <= layout.width).unwrap_or(most))
 }
 
 /// As many sentences or list items of a cause as fit. A doubt about the cause comes first.

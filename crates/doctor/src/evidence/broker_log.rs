@@ -129,8 +129,6 @@ pub(crate) struct BrokerLogParser {
     pending_is_mention: bool,
     /// Failures quoted in prose, with their lines. They count only if the text does not show the failure itself.
     mentions: Vec<(OutOfMemory, String)>,
-    /// Whether a log entry showed a Fetch request together with its failure.
-    pub(super) failed_in_fetch: bool,
     /// The line number and message of each logged error whose kind is not recognized.
     pub(super) unknown: Vec<(u64, String)>,
     /// The dates that a user's report gives, by line number. Failures under different dates are separate observations.
@@ -330,17 +328,18 @@ fn head(text: &str) -> Head {
 
 fn between(text: &str, start: &str, end: &str) -> Option<String> {
     let (_, rest) = text.split_once(start)?;
-    Some(rest.rsplit_once(end).map_or(rest, |(name, _)| name).chars().take(256).collect())
+    Some(rest.split_once(end).map_or(rest, |(name, _)| name).chars().take(256).collect())
 }
 
 /// Extracts the thread name from a line such as `[data-plane-kafka-network-thread-...] ERROR ...`: a bracket before the
-/// level that holds no date and no level.
+/// level that holds no date, no level and no value of the logging context.
 fn bracketed_thread(text: &str) -> Option<String> {
     let (level_at, _) = level(text)?;
     text.get(..level_at)?
         .split('[')
         .filter_map(|part| part.split_once(']'))
         .map(|(inside, _)| inside.trim())
+        .filter(|inside| !pattern!(r#"[{"]|@\w+\.|^\w+[=:]"#).is_match(inside))
         .find(|inside| inside.len() > 1 && date_ms(inside).is_none() && level(inside).is_none())
         .map(|name| name.chars().take(256).collect())
 }
@@ -381,10 +380,7 @@ impl BrokerLogParser {
         let head = head(&self.head);
         let end = rest.find(|c: char| !(c.is_ascii_digit() || c == '-')).unwrap_or(rest.len());
         let Some(size) = rest.get(..end).and_then(|digits| digits.parse::<i64>().ok()) else {
-            problems.add(
-                line.number,
-                text!("no size in {seen:?}", "{seen:?} 中没有大小", seen = excerpt(line.text)),
-            );
+            problems.add(line.number, text!("no size in this line", "这一行中没有大小"));
             return;
         };
         if self.found.refused.len() >= MAX_REFUSED && !self.found.refused.contains_key(&size) {
@@ -416,19 +412,18 @@ impl BrokerLogParser {
         let Some(pending) = self.pending.take() else { return };
         let Some(kind) = pending.kind() else {
             let place = pending.stack.first().map_or(String::new(), |frame| format!(" at {frame}"));
-            return push_bounded(&mut self.unknown, (pending.line, excerpt(&(pending.message + &place))));
+            return push_bounded(
+                &mut self.unknown,
+                (pending.line, excerpt(&(pending.own_message() + &place))),
+            );
         };
         let failure = pending.finish(kind);
         if failure.message.contains("(allocated")
             && [failure.requested, failure.allocated, failure.limit].contains(&None)
         {
-            problems.add(
-                failure.repeats.first_line,
-                text!("a size is missing in {seen:?}", "{seen:?} 中缺少数字", seen = failure.message),
-            );
+            problems
+                .add(failure.repeats.first_line, text!("a size is missing in this line", "这一行中缺少数字"));
         }
-        self.failed_in_fetch |= kind == MemoryKind::Heap
-            && pattern!(r"fetch_offset=|apiKey=FETCH|api=FETCH|Name: FetchRequest").is_match(&self.head);
         if self.pending_is_mention && failure.stack.is_empty() && self.mentions.len() < MAX_DETAILS {
             return self.mentions.push((failure, self.head.clone()));
         }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::{self, BufReader, ErrorKind, Read, Seek};
+use std::io::{self, BufReader, ErrorKind, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -11,14 +11,14 @@ use flate2::bufread::MultiGzDecoder;
 use super::archive::{self, Allowance, Format};
 use super::collect::{Evidence, FileNote};
 use super::details::Details;
-use super::lines::{GZIP_MAGIC, Problem, excerpt, peek};
+use super::lines::{excerpt, peek};
 use super::recognise::FileKind;
 use super::settings::Source;
 use crate::DoctorError;
 use crate::graph::HeapUse;
-use crate::heap::{Heap, Options, Progress};
-use crate::hprof::{Origin, is_heap_dump};
+use crate::hprof::{GZIP_MAGIC, is_heap_dump};
 use crate::language::{Text, text};
+use crate::temporary::spool;
 
 /// The maximum number of files that are read for one command-line argument, including the entries of archives.
 const MAX_FILES: usize = 1000;
@@ -39,10 +39,10 @@ pub struct Bundle {
     /// Files that could not be read to their end.
     pub(crate) truncated: BTreeSet<usize>,
     /// Heap dumps from archives and pipes, in unnamed temporary files, by file index.
-    spooled: BTreeMap<usize, File>,
+    pub(super) spooled: BTreeMap<usize, File>,
     /// Device and inode of the files that held evidence.
     inputs: BTreeSet<(u64, u64)>,
-    errors: Vec<String>,
+    pub(super) errors: Vec<String>,
     /// The analysis of heap usage that [`crate::evidence::Bundle::read_dump`] produced for each heap dump.
     pub(crate) heaps: Vec<HeapUse>,
 }
@@ -124,42 +124,6 @@ impl Bundle {
     /// Whether a file on disk held evidence, directly or as an archive.
     pub fn was_read_from(&self, path: &Path) -> bool {
         fs::metadata(path).is_ok_and(|data| self.inputs.contains(&(data.dev(), data.ino())))
-    }
-
-    /// Analyzes the heap dump with this index in [`Evidence::files`]. One that is unreadable or has no objects is no
-    /// evidence: it is added to [`Self::errors`].
-    pub(super) fn open_dump(
-        &mut self,
-        file: usize,
-        options: &Options,
-        progress: &Progress,
-    ) -> Option<(Heap, Origin)> {
-        let path = self.evidence.path(file);
-        let origin = self
-            .spooled
-            .remove(&file)
-            .map_or_else(|| Origin::open(path), |spooled| Origin::of_file(path, spooled));
-        let read = origin.and_then(|origin| Ok((Heap::read(&origin, options, progress)?, origin)));
-        let problem = match read {
-            Ok((heap, origin)) if heap.objects > 0 => {
-                self.truncated.extend((!heap.condition.is_complete()).then_some(file));
-                for name in heap.threads.iter().filter_map(|thread| thread.name.as_deref()) {
-                    super::listeners::note(name, &mut self.details);
-                }
-                super::listeners::apply(self);
-                return Some((heap, origin));
-            }
-            Ok(_) => text!(
-                "{path} is not usable: the heap dump is truncated or corrupt and has no objects",
-                "{path} 不能作为证据：堆转储被截断或已损坏，其中没有对象",
-                path = path.display()
-            ),
-            Err(error) => text!("{error}", "无法读取：{error}"),
-        };
-        self.errors.push(problem.en.clone());
-        self.truncated.insert(file);
-        self.evidence.files.get_mut(file)?.problems.push(Problem { line: 0, text: problem });
-        None
     }
 
     fn folder(&mut self, path: &Path, depth: usize, limits: &mut Limits) -> io::Result<()> {
@@ -297,13 +261,4 @@ impl Limits {
 fn is_clutter(path: &Path) -> bool {
     crate::pattern::pattern!(r"\.jar$|/bin/.*\.(?:sh|bat)$|/\._[^/]*$|/\.DS_Store$")
         .is_match(&path.to_string_lossy())
-}
-
-/// Copies `input` into an unnamed temporary file, so that it can be read with random access.
-fn spool(input: &mut dyn Read) -> io::Result<File> {
-    let mut file = tempfile::tempfile_in(crate::temporary::directory())
-        .map_err(|error| io::Error::other(format!("cannot create a temporary file (set TMPDIR): {error}")))?;
-    io::copy(input, &mut file)?;
-    file.rewind()?;
-    Ok(file)
 }

@@ -64,10 +64,7 @@ impl Parser for ClassHistogramParser {
         if first == "Total" {
             match row() {
                 Some(row) => self.found.total = Some(row),
-                None => problems.add(
-                    line.number,
-                    text!("no total in {seen:?}", "{seen:?} 中没有合计", seen = excerpt(line.text)),
-                ),
+                None => problems.add(line.number, text!("no total in this line", "这一行中没有合计")),
             }
             return;
         }
@@ -76,14 +73,7 @@ impl Parser for ClassHistogramParser {
             return;
         }
         let Some(row) = row() else {
-            problems.add(
-                line.number,
-                text!(
-                    "invalid class histogram row: {seen:?}",
-                    "不是类直方图的行：{seen:?}",
-                    seen = excerpt(line.text)
-                ),
-            );
+            problems.add(line.number, text!("invalid class histogram row", "不是类直方图的行"));
             return;
         };
         let Some(class) = words.next() else {

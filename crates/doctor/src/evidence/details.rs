@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::warnings::Warning;
 pub(super) use crate::catalog::Gauge;
 use crate::language::Text;
 
@@ -48,10 +49,6 @@ pub(crate) struct Details {
     pub(crate) foreign_settings: BTreeMap<String, Located<u64>>,
     /// Whether the evidence contains settings of a Kafka consumer.
     pub(crate) has_consumer: bool,
-    /// Whether the tiered-storage plugin keeps its chunk cache on disk.
-    pub(crate) caches_on_disk: bool,
-    /// Whether the heap ran out while the broker handled a Fetch request.
-    pub(crate) failed_in_fetch: bool,
     /// The settings that the evidence suggests as changes, rather than shows to be in effect.
     pub(crate) proposed: Vec<Located<String>>,
     /// A remark for each setting that has two different values in the evidence, which says which value was used.
@@ -61,8 +58,10 @@ pub(crate) struct Details {
     pub(crate) clients: BTreeSet<(bool, String)>,
     /// The first broker to which a client could not connect, and the number of failed connections.
     pub(crate) unreachable: Option<Located<(String, u64)>>,
-    /// The warnings that were logged before a failure, by their words, each with a quotation and a count.
-    pub(crate) warnings: BTreeMap<String, Located<(String, u64)>>,
+    /// The warnings that were logged before a failure, by their words. Those may be a record's, and are never printed.
+    pub(crate) warnings: BTreeMap<String, Located<Warning>>,
+    /// The reports of leaks in the logs, by whether they are about Netty's buffers.
+    pub(crate) leaks: BTreeMap<bool, Located<Warning>>,
     /// The sizes of the large objects for which the collector needed space, each with a count.
     pub(crate) large_objects: BTreeMap<u64, Located<u64>>,
     /// For each memory setting of a running broker, its value and Kafka's name for the source of that value.

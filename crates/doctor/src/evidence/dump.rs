@@ -1,20 +1,21 @@
 //! Reads a heap dump of a bundle, and adds what its object graph shows to the evidence.
 //!
-//! The graph is not built for a direct memory failure: when the log has only that error, or the dump's
-//! direct pool is more than half full. `--holders` builds it for such a failure too, and so does a broker's dump whose
-//! settings no other evidence gives.
+//! The holders of the heap are not described for a direct memory failure: when the log has only that error, or the dump's
+//! direct pool is more than half full. `--holders` describes them for such a failure too.
 
 use super::broker_log::MemoryKind;
 use super::bundle::Bundle;
+use super::lines::Problem;
 use crate::catalog::Process;
-use crate::graph::{Holders, analyze, most_telling};
+use crate::graph::{self, Holders, most_telling};
 use crate::heap::{Heap, Options, Progress};
-use crate::language::Text;
+use crate::hprof::Origin;
+use crate::language::{Text, text};
 
-/// Selects the heap dumps for which an object graph is built.
+/// Selects the heap dumps whose holders of the heap are described.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
-    /// Build the object graph for every heap dump except those of a direct memory failure, which the graph cannot explain.
+    /// Selects every heap dump except those of a direct memory failure.
     Relevant,
     /// Selects every heap dump, whichever kind of memory ran out.
     All,
@@ -36,24 +37,55 @@ impl Bundle {
         progress: &Progress,
         tell: &dyn Fn(&Text),
     ) -> Option<Heap> {
-        let (heap, origin) = self.open_dump(file, options, progress)?;
-        let is_wanted = scope == Scope::All || (scope == Scope::Relevant && !is_direct_failure(self, &heap));
+        let is_wanted = |bundle: &Self, heap: &Heap| {
+            scope == Scope::All || (scope == Scope::Relevant && !is_direct_failure(bundle, heap))
+        };
         let lacks_settings = scope != Scope::Failures
             && !self.evidence.server_properties.iter().any(|found| found.value.has_all_listeners());
-        if let Some(found) =
-            analyze(&origin, &heap, |is_broker| is_wanted || (is_broker && lacks_settings), progress, tell)
-        {
+        let path = self.evidence.path(file);
+        let origin = self
+            .spooled
+            .remove(&file)
+            .map_or_else(|| Origin::open(path, tell), |spooled| Origin::of_file(path, spooled, tell));
+        let wants = |heap: &Heap, is_broker| is_wanted(self, heap) || (is_broker && lacks_settings);
+        let (heap, found) =
+            match origin.and_then(|origin| graph::read(&origin, options, wants, progress, tell)) {
+                Ok(read) if read.0.objects > 0 => read,
+                Ok(_) => {
+                    let problem = text!(
+                        "{path} is not usable: the heap dump is truncated or corrupt and has no objects",
+                        "{path} 不能作为证据：堆转储被截断或已损坏，其中没有对象",
+                        path = path.display()
+                    );
+                    return self.refuse(file, problem);
+                }
+                Err(error) => return self.refuse(file, text!("{error}", "无法读取：{error}")),
+            };
+        self.truncated.extend((!heap.condition.is_complete()).then_some(file));
+        for name in heap.threads.iter().filter_map(|thread| thread.name.as_deref()) {
+            super::listeners::note(name, &mut self.details);
+        }
+        super::listeners::apply(self);
+        if let Some(found) = found {
             if let Ok(Holders { configuration, .. }) = &found.holders
                 && configuration.process == Process::Broker
                 && most_telling(&self.heaps).is_none_or(|other| other.rank() <= found.rank())
             {
                 self.adopt_settings(file, &configuration.settings);
             }
-            if is_wanted || found.is_of_failure {
+            if is_wanted(self, &heap) || found.is_of_failure {
                 self.heaps.push(found);
             }
         }
         Some(heap)
+    }
+
+    /// A dump that is unreadable or has no objects is no evidence.
+    fn refuse(&mut self, file: usize, problem: Text) -> Option<Heap> {
+        self.errors.push(problem.en.clone());
+        self.truncated.insert(file);
+        self.evidence.files.get_mut(file)?.problems.push(Problem { line: 0, text: problem });
+        None
     }
 }
 

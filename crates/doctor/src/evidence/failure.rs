@@ -218,6 +218,18 @@ impl PendingFailure {
         })
     }
 
+    /// The error's own message. A log entry may continue after it, and quote a record.
+    pub(super) fn own_message(&self) -> String {
+        let known = pattern!(
+            r"heap space(?:: failed reallocation of scalar replaced objects)?|limit exceeded|VM limit|Metaspace|class space",
+            r"|(?:buffer|direct) memory(?: \((?:allocated|used|limit|max|[\d\s:=,.])+\)?)?|Map failed",
+            r"|native thread(?:: possibly out of memory or process/resource limits reached)?|\(errno=\d+\)",
+        );
+        let end = known.find(&self.message).map(|known| known.end());
+        let quoted = self.message.find(['{', '"', '<', '[']);
+        excerpt(&self.message[..end.into_iter().chain(quoted).min().unwrap_or(self.message.len())])
+    }
+
     pub(super) fn finish(mut self, kind: MemoryKind) -> OutOfMemory {
         self.stack.append(&mut self.deep_frames);
         // For direct memory the nearest frame identifies the owner, so enclosing frames are appended only for heap
@@ -234,7 +246,7 @@ impl PendingFailure {
             )),
             allocated: after(pattern!(r"(?:allocated|used)\s*[:=]\s*")),
             limit: after(pattern!(r"(?:limit|max)\s*[:=]\s*")),
-            message: excerpt(&self.message),
+            message: self.own_message(),
             role: self.role.unwrap_or(ThreadRole::Other),
             threads: Vec::new(),
             repeats: Repeats::at(self.line),

@@ -2,7 +2,7 @@
 //! flags.
 
 use super::clock::{Repeats, date_ms, uptime_ms};
-use super::lines::{Line, Problems, excerpt};
+use super::lines::{Line, Problems};
 use super::{Parser, jvm_size, nmt_size};
 use crate::language::text;
 use crate::pattern::{groups, pattern};
@@ -78,14 +78,7 @@ impl GcLogParser {
             text.contains(" Pause ") && text.contains("->")
         };
         if pause && !old && !text.ends_with("ms") {
-            problems.add(
-                line.number,
-                text!(
-                    "truncated GC pause line: {seen:?}",
-                    "停顿的日志行不完整：{seen:?}",
-                    seen = excerpt(text)
-                ),
-            );
+            problems.add(line.number, text!("truncated GC pause line", "停顿的日志行不完整"));
             return true;
         }
         if pause {
@@ -106,14 +99,8 @@ impl GcLogParser {
                 let Some(text) = flag.strip_prefix("-XX:MaxHeapSize=") else { continue };
                 match jvm_size(text) {
                     Some(size) => self.found.max_heap = Some((size, *at)),
-                    None => problems.add(
-                        *at,
-                        text!(
-                            "{seen:?} is not a valid MaxHeapSize",
-                            "MaxHeapSize 的值 {seen:?} 不是大小",
-                            seen = excerpt(text)
-                        ),
-                    ),
+                    None => problems
+                        .add(*at, text!("the value is not a valid MaxHeapSize", "MaxHeapSize 的值不是大小")),
                 }
             }
             return true;
@@ -132,11 +119,7 @@ impl GcLogParser {
                         Some((size, _)) => *slot = Some((size, line.number)),
                         None => problems.add(
                             line.number,
-                            text!(
-                                "{seen:?} is not a valid size for {label}",
-                                "{label} 的值 {seen:?} 不是大小",
-                                seen = excerpt(size)
-                            ),
+                            text!("the value is not a valid size for {label}", "{label} 的值不是大小"),
                         ),
                     }
                 }

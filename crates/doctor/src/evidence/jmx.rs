@@ -1,7 +1,7 @@
 //! JMX as text: the four formats of Kafka's JmxTool (a table, or lines with `=`, comma or tab) and jmxterm's listings.
 
 use super::Parser;
-use super::lines::{Line, Problems, excerpt};
+use super::lines::{Line, Problems};
 use super::metrics::{Metric, Metrics, Point, classify, squash};
 use crate::language::text;
 
@@ -98,10 +98,7 @@ impl JmxParser {
                 let point = Point { value, line: line.number, at_ms, target: String::new() };
                 self.found.observe(metric, &part, point);
             }
-            Err(_) => problems.add(
-                line.number,
-                text!("{seen:?} is not a number", "{seen:?} 不是数字", seen = excerpt(value)),
-            ),
+            Err(_) => problems.add(line.number, text!("the value is not a number", "该值不是数字")),
         }
     }
 }
@@ -152,14 +149,7 @@ impl Parser for JmxParser {
             }
             self.columns = Some(columns);
         } else if !(text.starts_with("time") || text.starts_with("Trying to connect to JMX")) {
-            problems.add(
-                line.number,
-                text!(
-                    "invalid MBean attribute: {seen:?}",
-                    "不是 MBean 的属性：{seen:?}",
-                    seen = excerpt(text)
-                ),
-            );
+            problems.add(line.number, text!("invalid MBean attribute", "不是 MBean 的属性"));
         }
     }
 

@@ -102,10 +102,7 @@ impl KernelParser {
     /// Parses a line of a cgroup file: `PATH/NAME:VALUE`, or `PATH/NAME:KEY VALUE` for a file of several figures.
     fn group(&mut self, text: &str, line: Line<'_>, problems: &mut Problems) {
         let Some((path, value)) = text.rsplit_once(':') else {
-            problems.add(
-                line.number,
-                text!("no value in {seen:?}", "{seen:?} 中没有值", seen = excerpt(line.text)),
-            );
+            problems.add(line.number, text!("no value in this line", "这一行中没有值"));
             return;
         };
         let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
@@ -119,14 +116,8 @@ impl KernelParser {
             return;
         }
         let Ok(number) = number.parse::<u64>() else {
-            problems.add(
-                line.number,
-                text!(
-                    "{seen:?} is not a valid number for {name}",
-                    "{name} 的值 {seen:?} 不是数字",
-                    seen = excerpt(number)
-                ),
-            );
+            problems
+                .add(line.number, text!("the value is not a valid number for {name}", "{name} 的值不是数字"));
             return;
         };
         let at = Some((number, line.number));
@@ -170,9 +161,8 @@ impl KernelParser {
                     problems.add(
                         line.number,
                         text!(
-                            "{seen:?} is not a valid limit for {label}",
-                            "{label} 的值 {seen:?} 不是限额",
-                            seen = excerpt(soft),
+                            "the value is not a valid limit for {label}",
+                            "{label} 的值不是限额",
                             label = label.trim()
                         ),
                     );
@@ -203,10 +193,7 @@ impl KernelParser {
         let number = digits.and_then(|digits| digits.trim().parse::<u64>().ok());
         match number.and_then(|number| number.checked_mul(if in_kib { 1024 } else { 1 })) {
             Some(number) => *slot = Some((number, line.number)),
-            None => problems.add(
-                line.number,
-                text!("{seen:?} is not a valid {name}", "{name} 的值 {seen:?} 无效", seen = excerpt(value)),
-            ),
+            None => problems.add(line.number, text!("the value is not a valid {name}", "{name} 的值无效")),
         }
     }
 }
@@ -219,14 +206,8 @@ impl Parser for KernelParser {
         let number = |text: &str, what: &str, problems: &mut Problems| {
             let number = text.trim().parse::<u64>().ok();
             if number.is_none() {
-                problems.add(
-                    line.number,
-                    text!(
-                        "{seen:?} is not a number of {what}",
-                        "{what} 的值 {seen:?} 不是数字",
-                        seen = excerpt(text)
-                    ),
-                );
+                problems
+                    .add(line.number, text!("the value is not a number of {what}", "{what} 的值不是数字"));
             }
             number.map(|number| (number, line.number))
         };
@@ -244,11 +225,7 @@ impl Parser for KernelParser {
         } else {
             problems.add(
                 line.number,
-                text!(
-                    "{seen:?} is not a line from /proc or a cgroup file",
-                    "{seen:?} 不是 /proc 或控制组文件的行",
-                    seen = excerpt(text)
-                ),
+                text!("this line is not from /proc or a cgroup file", "这一行不是 /proc 或控制组文件的行"),
             );
         }
     }

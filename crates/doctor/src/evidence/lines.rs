@@ -8,6 +8,7 @@ use std::io::{self, BufRead, BufReader, Read};
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use flate2::bufread::MultiGzDecoder;
 
+use crate::hprof::GZIP_MAGIC;
 use crate::language::{Text, text};
 
 /// Longest line that is read whole, in bytes; the rest is dropped and reported. The longest real lines are class paths
@@ -83,8 +84,6 @@ pub(crate) struct Lines<'a> {
     /// Whether reading the input ended with an error.
     pub(super) failed: bool,
 }
-
-pub(super) const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 /// Returns up to `bytes` bytes from the start of an input, and a reader of the whole input. That reader returns any read
 /// error at the position where it occurred.

@@ -44,6 +44,7 @@ mod thread_role;
 mod vm_command_line;
 mod vm_flags;
 mod vm_version;
+mod warnings;
 mod wrapping;
 
 pub(crate) use broker_log::OutOfMemory;

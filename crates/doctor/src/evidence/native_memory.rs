@@ -54,9 +54,8 @@ impl NativeMemoryParser {
             problems.add(
                 line.number,
                 text!(
-                    "no reserved and committed sizes in {seen:?}",
-                    "{seen:?} 中没有 reserved 与 committed 大小",
-                    seen = excerpt(line.text)
+                    "no reserved and committed sizes in this line",
+                    "这一行中没有 reserved 与 committed 大小"
                 ),
             );
             return;

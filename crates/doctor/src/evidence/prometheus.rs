@@ -143,10 +143,7 @@ impl Parser for PrometheusParser {
             return;
         }
         let Some(sample) = sample(text) else {
-            problems.add(
-                line.number,
-                text!("invalid metric sample: {seen:?}", "不是指标样本：{seen:?}", seen = excerpt(text)),
-            );
+            problems.add(line.number, text!("invalid metric sample", "不是指标样本"));
             return;
         };
         self.found.samples += 1;

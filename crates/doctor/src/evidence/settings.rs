@@ -122,7 +122,6 @@ impl Settings {
         self.has_foreign |= of_consumer;
         for (source, entry) in block {
             let name = entry.name.as_str();
-            details.caches_on_disk |= name.ends_with("chunk.cache.class") && entry.value.contains("Disk");
             let foreign =
                 foreign_name(name).or((name == "fetch.max.bytes" && of_client && !of_broker).then_some(name));
             if let Some((name, value)) =

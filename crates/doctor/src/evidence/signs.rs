@@ -1,11 +1,11 @@
 //! Collects facts that any line of evidence can reveal: a known owner of memory, a working connection, the number of
 //! clients, an unset JVM option, or a date.
 
-use super::broker_log::{is_entry, level};
+use super::broker_log::is_entry;
 use super::details::{Details, Gauge, Located, Sign};
-use super::lines::excerpt;
 use super::listeners;
 use super::proposals::{is_negated, names_change};
+use super::warnings::Warnings;
 use crate::catalog;
 use crate::pattern::{groups, pattern};
 
@@ -13,9 +13,6 @@ use crate::pattern::{groups, pattern};
 pub(super) const OPTIONS: [&str; 3] = ["maxCachedBufferSize", "MaxDirectMemorySize", "DisableExplicitGC"];
 /// The maximum number of dates found in the evidence that the doctor remembers, summed over all files.
 const MAX_DATES: usize = 1024;
-const MAX_WARNINGS: usize = 256;
-/// Warnings are the same if so many of their first words without digits are.
-const WARNING_WORDS: usize = 16;
 
 /// Scans the lines of one file for incidental facts, such as dates, client counts and unset JVM options.
 #[derive(Debug, Default)]
@@ -26,8 +23,7 @@ pub(super) struct Signs {
     in_security: bool,
     /// The last client id that ended in a number, as its prefix and that number.
     last_client: Option<(String, u64)>,
-    /// Whether a failure has followed the warnings. Later ones are its consequences.
-    has_failed: bool,
+    warnings: Warnings,
 }
 
 impl Signs {
@@ -53,11 +49,8 @@ impl Signs {
             }
         }
         listeners::note(text, details);
-        self.has_failed |= !details.warnings.is_empty() && text.contains("OutOfMemoryError:");
+        self.warnings.scan(text, at, is_logged, details);
         if is_logged {
-            if !self.has_failed {
-                count_warning(text, at, details);
-            }
             let is_broker =
                 pattern!(r"\(kafka\.(?:server|coordinator|log|cluster)\.|\[GroupCoordinator ").is_match(text);
             details.signs.extend(is_broker.then_some(Sign::BrokerLog));
@@ -113,21 +106,6 @@ impl Signs {
             }
         }
     }
-}
-
-/// Counts a logged warning under its words, without the numbers and the context in brackets that vary.
-fn count_warning(text: &str, at: &Located<()>, details: &mut Details) {
-    let Some((start, "WARN")) = level(text) else { return };
-    let message = pattern!(r"^WARN\W*?(?:\s*\[[^\]]*\])*[\s:|-]*").replace(&text[start..], "");
-    let words = message.split_whitespace().filter(|word| word.bytes().all(|byte| byte.is_ascii_alphabetic()));
-    let key = excerpt(&words.take(WARNING_WORDS).collect::<Vec<_>>().join(" "));
-    if details.warnings.len() == MAX_WARNINGS && !details.warnings.contains_key(&key) {
-        let rarest =
-            details.warnings.iter().min_by_key(|(_, found)| found.value.1).map(|(key, _)| key.clone());
-        details.warnings.retain(|key, _| Some(key) != rarest.as_ref());
-    }
-    let first = || Located { file: at.file, line: at.line, value: (excerpt(&message), 0) };
-    details.warnings.entry(key).or_insert_with(first).value.1 += 1;
 }
 
 /// Whether a sentence is about how much memory the process uses.

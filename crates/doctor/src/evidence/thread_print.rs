@@ -76,11 +76,7 @@ impl Parser for ThreadPrintParser {
             let Some((name, rest)) = rest.rsplit_once('"') else {
                 problems.add(
                     line.number,
-                    text!(
-                        "unterminated thread name in {seen:?}",
-                        "{seen:?} 中线程名没有结尾",
-                        seen = excerpt(text)
-                    ),
+                    text!("unterminated thread name in this line", "这一行中线程名没有结尾"),
                 );
                 return;
             };

@@ -1,6 +1,6 @@
 //! `jcmd VM.command_line`: what the JVM was started with.
 
-use super::lines::{Line, Problems, excerpt};
+use super::lines::{Line, Problems};
 use super::{Parser, jvm_size};
 use crate::language::text;
 
@@ -105,11 +105,7 @@ impl Parser for VmCommandLineParser {
         } else if !(text.is_empty() || text == "VM Arguments:" || text.starts_with("Launcher Type:")) {
             problems.add(
                 line.number,
-                text!(
-                    "{seen:?} is not part of VM.command_line",
-                    "{seen:?} 不属于 VM.command_line 的输出",
-                    seen = excerpt(text)
-                ),
+                text!("this line is not part of VM.command_line", "这一行不属于 VM.command_line 的输出"),
             );
         }
     }

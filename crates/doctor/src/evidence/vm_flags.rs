@@ -92,10 +92,7 @@ impl VmFlagsParser {
                         flag.value.push_str(word);
                     }
                     Some(_) => {}
-                    None => problems.add(
-                        line.number,
-                        text!("{word} is not a flag", "{word} 不是 JVM 参数", word = excerpt(word)),
-                    ),
+                    None => problems.add(line.number, text!("a word is not a flag", "有一个词不是 JVM 参数")),
                 }
                 continue;
             };
@@ -123,19 +120,13 @@ impl VmFlagsParser {
     fn row(&mut self, line: Line<'_>, problems: &mut Problems) {
         let Some((left, right)) = line.text.split_once('=') else {
             if !line.text.trim().is_empty() {
-                problems.add(
-                    line.number,
-                    text!("no flag in {seen:?}", "{seen:?} 中没有 JVM 参数", seen = excerpt(line.text)),
-                );
+                problems.add(line.number, text!("no flag in this line", "这一行中没有 JVM 参数"));
             }
             return;
         };
         let mut words = left.trim_end_matches([' ', ':']).split_whitespace();
         let (Some(_kind), Some(name), None) = (words.next(), words.next(), words.next()) else {
-            problems.add(
-                line.number,
-                text!("no flag in {seen:?}", "{seen:?} 中没有 JVM 参数", seen = excerpt(line.text)),
-            );
+            problems.add(line.number, text!("no flag in this line", "这一行中没有 JVM 参数"));
             return;
         };
         let (value, braces) = match right.find('{') {
@@ -163,10 +154,7 @@ impl Parser for VmFlagsParser {
         } else if self.found.all || text.ends_with('}') {
             self.row(line, problems);
         } else if !text.is_empty() {
-            problems.add(
-                line.number,
-                text!("no flag in {seen:?}", "{seen:?} 中没有 JVM 参数", seen = excerpt(text)),
-            );
+            problems.add(line.number, text!("no flag in this line", "这一行中没有 JVM 参数"));
         }
     }
 

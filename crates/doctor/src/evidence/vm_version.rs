@@ -50,11 +50,7 @@ impl Parser for VmVersionParser {
         } else if !text.is_empty() {
             problems.add(
                 line.number,
-                text!(
-                    "{seen:?} is not part of VM.version",
-                    "{seen:?} 不属于 VM.version 的输出",
-                    seen = excerpt(text)
-                ),
+                text!("this line is not part of VM.version", "这一行不属于 VM.version 的输出"),
             );
         }
     }

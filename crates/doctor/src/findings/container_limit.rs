@@ -130,8 +130,7 @@ fn elsewhere(model: &Model<'_>, used: Option<u64>) -> Explanation {
 fn by_buffers(model: &Model<'_>) -> Option<Explanation> {
     let least = model.sizes.native.max(model.sizes.container? / 4);
     model.buffers().filter(|bytes| *bytes >= least)?;
-    let holders =
-        [thread_buffers::find(model), uncounted_buffers::find(model), held_buffers::find(model.facts)];
+    let holders = [thread_buffers::find(model), uncounted_buffers::find(model), held_buffers::find(model)];
     let found = match holders.into_iter().flatten().next() {
         Some(holder) => Explanation::new(holder.cause, holder.remedies),
         // A lower limit makes the JVM collect unreferenced buffers in time.

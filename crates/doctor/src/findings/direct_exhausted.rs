@@ -5,7 +5,8 @@ use std::cmp::Reverse;
 use super::client_response::{check_protocol, wrong_protocol};
 use super::thread_buffers::{above, kept_or_used, outlook};
 use super::{
-    CAP_BYTES, Dump, Facts, Finding, Fix, Severity, Text, decode_size, exact, fixes, human, known_cause, text,
+    CAP_BYTES, Dump, Facts, Finding, Fix, Severity, Text, decode_size, exact, fixes, human, known_cause,
+    netty_limit, text,
 };
 use crate::catalog::Area;
 use crate::causes::fetches::Fetches;
@@ -107,6 +108,10 @@ fn explain(
             Vec::new(),
         ),
         _ if by_threads == Some(true) => thread_cache(model, failure, full, usage),
+        Owner::Netty if let Some((proof, fix)) = netty_limit::leak(model) => {
+            let cause = Text::join([&netty_limit::never_released(), &proof.says], " ", "");
+            return Explanation { evidence: vec![proof], ..Explanation::new(cause, vec![fix]) };
+        }
         Owner::Netty => asked(
             text!(
                 "Netty's buffer pool requested the memory. It retains its chunks, and no Kafka setting limits it.",
@@ -421,6 +426,9 @@ fn thread_cache(
             remedy.frees(frees)
         }));
         remedies.sort_by_key(|remedy| Reverse(remedy.frees_bytes));
+        // A thread's buffer is as large as its own largest transfer, so settings do not say what its removal frees.
+        let removes_threads = |fix: &&mut Fix| fix.changes.iter().any(|(name, _)| name.ends_with(".threads"));
+        remedies.iter_mut().filter(removes_threads).for_each(|fix| fix.frees_bytes = None);
         if dump.is_none() || facts.assumes_plan() {
             // The estimates still order the fixes. Only the cap's saving is stated, because the bytes in use bound it.
             for fix in &mut remedies {
@@ -540,13 +548,12 @@ fn fewer_threads(
     let threads = pools.clone().max().filter(|threads| *threads > few)?;
     let spare = pools.map(|threads| threads.saturating_sub(few)).fold(0, u64::saturating_add);
     let action = text!("lower {name} from {threads} towards {few}", "把 {name} 从 {threads} 逐步降到 {few}");
-    Some(Fix::new(action, false).moves(name, To::Lower).frees(Some(spare.saturating_mul(requested))).caution(
-        text!(
-            "each thread removed frees up to {each}; one dynamic update can at most halve the count",
-            "每减少一个线程最多释放 {each}；动态修改每次最多减半",
-            each = human(requested)
-        ),
-    ))
+    Some(
+        Fix::new(action, false)
+            .moves(name, To::Lower)
+            .frees(Some(spare.saturating_mul(requested)))
+            .caution(text!("one dynamic update can at most halve the count", "动态修改每次最多减半")),
+    )
 }
 
 #[cfg(test)]

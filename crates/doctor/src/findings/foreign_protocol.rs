@@ -121,11 +121,7 @@ fn finding(facts: &Facts<'_>, what: Text, refused: bool, seen: Seen) -> Option<F
                     true,
                 )
                 .sets("socket.request.max.bytes", 100 << 20)
-                .frees(Some(size))
-                .caution(text!(
-                    "applies per request; the client still gets no response",
-                    "每个此类请求；客户端仍得不到回应"
-                )),
+                .caution(text!("the client still gets no response", "客户端仍得不到回应")),
             );
         }
     }
@@ -195,7 +191,7 @@ mod tests {
         assert_eq!(found.severity, Severity::Critical);
         assert!(found.title.en.contains("is really a TLS ClientHello: 0x16030101"), "{found:?}");
         assert_eq!(found.evidence.len(), 2);
-        assert_eq!(found.remedies[1].frees_bytes, Some(369_295_617));
+        assert_eq!(found.remedies[1].frees_bytes, None);
         let log = "WARN Unexpected error from /10.0.0.7 (channelId=a); closing connection\n\
                    org.apache.kafka.common.network.InvalidReceiveException: Invalid receive (size = 1195725856 larger than 104857600)\n";
         let found = one("foreign-protocol", &[log]).unwrap();

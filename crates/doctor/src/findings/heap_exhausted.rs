@@ -1,9 +1,10 @@
 //! The heap ran out. [`super::heap_holders`] says why if there is a dump, and otherwise [`super::heap_owner`].
 
-use super::heap_owner::{self, Blame};
-use super::{Finding, Proof, Severity, cleaner_map, fixes, heap_holders, human, text};
+use super::{Finding, Proof, Severity, cleaner_map, fixes, heap_holders, heap_owner, human, text};
+use crate::causes::describe::describe;
 use crate::evidence::{MemoryKind, OutOfMemory, ThreadRole};
 use crate::fixes::explanation::{Explanation, Share, weigh};
+use crate::graph::Holder;
 use crate::model::{Model, owner};
 
 /// The first four bytes of a TLS ClientHello, read as a request size.
@@ -15,7 +16,8 @@ fn is_unprinted(failure: &OutOfMemory) -> bool {
     failure.stack.is_empty() && failure.message.contains("thrown from the Uncaught")
 }
 
-pub(super) fn find(model: &Model<'_>) -> Option<(Finding, Blame)> {
+/// Also returns the holder of the heap, if one is the cause.
+pub(super) fn find<'a>(model: &'a Model<'a>) -> Option<(Finding, Option<&'a Holder>)> {
     let facts = model.facts;
     // An error that the JVM could not print is only a consequence, if another error says which memory ran out.
     let mut all = facts.evidence.broker_logs.iter().flat_map(|log| &log.value.out_of_memory);
@@ -45,14 +47,13 @@ pub(super) fn find(model: &Model<'_>) -> Option<(Finding, Blame)> {
         return None;
     }
     let (measured, holder) = heap_holders::explain(model, logged).unzip();
-    let (found, blame) = match (measured, heap_holders::without_holder(model), logged) {
-        (Some(found), ..) => (found, Blame::Measured),
+    let found = match (measured, heap_holders::without_holder(model), logged) {
+        (Some(found), ..) => found,
         (None, Some(of_dump), Some(failure)) => {
-            let (found, blame) = by_text(model, &failures, failure, is_named);
-            (Explanation::says(of_dump.cause).and(Some(found)), blame)
+            of_dump.and(Some(by_text(model, &failures, failure, is_named)))
         }
         (None, None, Some(failure)) => by_text(model, &failures, failure, is_named),
-        (None, of_dump, None) => (of_dump?, Blame::Other),
+        (None, of_dump, None) => of_dump?,
     };
     let found = found.and(outage(model));
     let mut evidence = facts.cite(&failures);
@@ -70,7 +71,7 @@ pub(super) fn find(model: &Model<'_>) -> Option<(Finding, Blame)> {
     let subject = match holder.flatten().zip(model.heap) {
         Some((holder, heap)) => {
             evidence.push(Proof { file: heap.path.clone(), line: 0, says: failed });
-            holder
+            describe(holder, model.holders()?.live_bytes)
         }
         None => failed,
     };
@@ -78,7 +79,7 @@ pub(super) fn find(model: &Model<'_>) -> Option<(Finding, Blame)> {
     let Explanation { cause, remedies, .. } = found;
     Some((
         Finding { id: "heap-exhausted", severity: Severity::Critical, title, cause, evidence, remedies },
-        blame,
+        holder.flatten(),
     ))
 }
 
@@ -103,36 +104,36 @@ fn by_text(
     failures: &[(usize, &OutOfMemory)],
     failure: &OutOfMemory,
     is_named: bool,
-) -> (Explanation, Blame) {
+) -> Explanation {
     // Only a failure in a network thread points at incoming requests, because no other thread allocates them. An error that
     // the JVM could not print can hit any thread.
     let receives = is_named && failures.iter().any(|(_, failure)| failure.role == ThreadRole::Network);
-    let (found, blame) = heap_owner::explain(model, failure).unwrap_or_else(|| requests(model, receives));
+    let found = heap_owner::explain(model, failure).unwrap_or_else(|| requests(model, receives));
     if is_named {
-        return (found, blame);
+        return found;
     }
     let cause = text!(
         "The JVM could not even print the error, which almost always means a full heap.",
         "JVM 连错误都无法打印，这几乎总是意味着堆已满。"
     );
-    (Explanation::says(cause).and(Some(found)), blame)
+    Explanation::says(cause).and(Some(found))
 }
 
 /// Blames a full heap on incoming requests only if `socket.request.max.bytes` is high enough to accept a TLS handshake as a
 /// request size. A failure in a network thread is not enough.
-fn requests(model: &Model<'_>, receives: bool) -> (Explanation, Blame) {
+fn requests(model: &Model<'_>, receives: bool) -> Explanation {
     let request = model.facts.setting("socket.request.max.bytes");
     if !receives || request < TLS_HELLO_BYTES {
         let cause =
             text!("The evidence does not show what fills the heap.", "现有证据看不出是什么占满了堆。");
-        return (Explanation::new(cause, vec![fixes::inspect_heap()]), Blame::Open);
+        return Explanation::new(cause, vec![fixes::inspect_heap()]);
     }
     let cause = text!(
         "socket.request.max.bytes={request} is so high that a TLS handshake on a plaintext port allocates 352 MiB.",
         "socket.request.max.bytes={request} 过大：明文端口上的一次 TLS 握手就会分配 352 MiB。"
     );
     let found = Explanation::new(cause, vec![fixes::refuse_handshakes()]);
-    (weigh(model, MemoryKind::Heap, found, Share::Unknown), Blame::Other)
+    weigh(model, MemoryKind::Heap, found, Share::Unknown)
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ fn add_alternative(found: &mut Explanation, holder: &Holder, other: &Fix) {
     fix.action = text!("{action}; if {field} does not grow, {other}", "{action}；若 {field} 并未增长，则{other}"; action, other);
 }
 
-impl Measured<'_> {
+impl<'a> Measured<'a> {
     /// Cites the free heap, and says what limits the dump's proof.
     fn space(&self) -> Explanation {
         let free = self.free_bytes().map(human).zip(self.max_bytes.map(human));
@@ -161,11 +161,9 @@ impl Measured<'_> {
         )
     }
 
-    /// The suspect and its share, for a headline.
-    fn holder(&self) -> Option<Text> {
-        self.suspect()
-            .filter(|holder| !holder.is_lost())
-            .map(|holder| describe(holder, self.holders.live_bytes))
+    /// The suspect, unless the dump has lost its field.
+    fn holder(&self) -> Option<&'a Holder> {
+        self.suspect().filter(|holder| !holder.is_lost())
     }
 
     fn by_holder(&self) -> Explanation {
@@ -275,12 +273,12 @@ pub(super) fn failed_in(model: &Model<'_>) -> Option<Text> {
     })
 }
 
-/// Explains a heap failure by a dump, and describes the holder if one is the cause. A dump from another time explains the
+/// Explains a heap failure by a dump, and returns the holder if one is the cause. A dump from another time explains the
 /// `logged` failure only if its heap is filling up.
-pub(super) fn explain(
-    model: &Model<'_>,
+pub(super) fn explain<'a>(
+    model: &'a Model<'a>,
     logged: Option<&OutOfMemory>,
-) -> Option<(Explanation, Option<Text>)> {
+) -> Option<(Explanation, Option<&'a Holder>)> {
     let found = Measured::of(model)?;
     let Some(thread) = &found.holders.failed_thread else {
         let is_explained =
@@ -314,7 +312,7 @@ pub(super) fn without_holder(model: &Model<'_>) -> Option<Explanation> {
 }
 
 /// Reports a dump of a heap that has not run out yet, but is nearly full.
-pub(super) fn nearly_full(model: &Model<'_>) -> Option<Finding> {
+pub(super) fn nearly_full<'a>(model: &'a Model<'a>) -> Option<(Finding, Option<&'a Holder>)> {
     let found = Measured::of(model).filter(|found| found.fills(75) == Some(true))?;
     let Explanation { cause, remedies, evidence } = found.by_holder().and(Some(found.space()));
     let (live, max) = (human(found.holders.live_bytes), human(found.max_bytes?));
@@ -324,10 +322,14 @@ pub(super) fn nearly_full(model: &Model<'_>) -> Option<Finding> {
     );
     let title = found
         .holder()
+        .map(|holder| describe(holder, found.holders.live_bytes))
         .map_or(title.clone(), |holder| text!("{title}, and {holder}", "{title}；{holder}"; title, holder));
     let evidence = [found.proof(text!("live objects: {live}", "存活对象：{live}"))]
         .into_iter()
         .chain(evidence)
         .collect();
-    Some(Finding { id: "heap-retained", severity: Severity::Warning, title, cause, evidence, remedies })
+    Some((
+        Finding { id: "heap-retained", severity: Severity::Warning, title, cause, evidence, remedies },
+        found.holder(),
+    ))
 }

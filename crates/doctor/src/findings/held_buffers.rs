@@ -1,12 +1,13 @@
 //! Direct memory that objects hold: which field of which class has most of it, and whether it is Kafka's, Netty's or a
 //! plugin's.
 
-use super::{Facts, Finding, Fix, Severity, exact, human, text};
+use super::{Finding, Fix, Model, Severity, Text, exact, human, text};
 use crate::account::Class;
+use crate::jvm_plan::TLS_CONNECTION_BYTES;
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
+pub(super) fn find(model: &Model<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for dump in &facts.dumps {
+    for dump in &model.facts.dumps {
         let limit = dump.account.limit_bytes.unwrap_or(dump.account.whole_bytes);
         let owners =
             dump.account.owners.iter().filter(|owner| matches!(owner.class, Class::Held | Class::Foreign));
@@ -21,8 +22,18 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
             if !owner.path.is_empty() {
                 evidence.push(dump.proof(owner.path.join(" → ")));
             }
-            let (cause, fix) = if name.contains("SslTransportLayer.") {
-                super::tls_connections::explain()
+            let leak = super::netty_limit::leak(model).filter(|_| name.contains("netty."));
+            let mut title = text!(
+                "{name} holds {size} ({bytes} bytes) of direct memory in {count} buffers",
+                "{name} 在 {count} 个缓冲区中持有 {size}（{bytes} 字节）直接内存"
+            );
+            let (cause, fix) = if let Some((proof, fix)) = leak {
+                let says = &proof.says;
+                title = text!("{title}. {says}", "{title}。{says}"; title, says);
+                evidence.push(proof);
+                (super::netty_limit::never_released(), fix)
+            } else if name.contains("SslTransportLayer.") {
+                tls_connections()
             } else if crate::model::owner::is_tiered_plugin(name) {
                 let cause = text!(
                     "A tiered-storage plugin holds them; no Kafka setting limits its caches.",
@@ -30,7 +41,13 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
                 );
                 (cause, crate::fixes::shrink_plugin())
             } else if name.contains("netty.") {
-                super::netty_limit::explain()
+                (
+                    text!(
+                        "Netty's pool retains its chunks, and the buffers that are never released.",
+                        "Netty 的内存池会保留内存块，以及从未释放的缓冲区。"
+                    ),
+                    crate::fixes::shrink_netty(),
+                )
             } else {
                 let cause = text!(
                     "The application holds these buffers itself, so jdk.nio.maxCachedBufferSize and thread \
@@ -48,17 +65,32 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
             findings.push(Finding {
                 id: "held-buffers",
                 severity: if owner.sum.bytes >= limit / 2 { Severity::Warning } else { Severity::Note },
-                title: text!(
-                    "{name} holds {size} ({bytes} bytes) of direct memory in {count} buffers",
-                    "{name} 在 {count} 个缓冲区中持有 {size}（{bytes} 字节）直接内存"
-                ),
+                title,
                 cause,
                 evidence,
-                remedies: vec![fix.frees(Some(owner.sum.bytes))],
+                remedies: vec![fix],
             });
         }
     }
     findings
+}
+
+fn tls_connections() -> (Text, Fix) {
+    let each = exact(TLS_CONNECTION_BYTES);
+    let cause = text!(
+        "Each TLS connection that was sent file data holds a buffer of {each} bytes and about 48 KiB of heap until it \
+             closes. This grows with connections, not with threads.",
+        "每个发送过文件数据的 TLS 连接都会保留 {each} 字节的缓冲区直到关闭，另加约 48 KiB 堆：它随连接数增长，与线程数和缓存缓冲区无关。"
+    );
+    let action = text!(
+        "set max.connections and max.connections.per.ip, and lower connections.max.idle.ms",
+        "设置 max.connections 与 max.connections.per.ip，并降低 connections.max.idle.ms"
+    );
+    let caution = text!(
+        "connections.max.idle.ms needs a restart; the other two are dynamic",
+        "connections.max.idle.ms 需要重启；另两项可在运行中修改"
+    );
+    (cause, Fix::new(action, false).caution(caution))
 }
 
 #[cfg(test)]

@@ -146,16 +146,7 @@ pub(super) fn by_warning(model: &Model<'_>) -> Option<Explanation> {
 pub(super) fn by_trace(model: &Model<'_>, area: Area) -> Option<Explanation> {
     CAUSES.iter().filter(|owner| applies(model, owner, area)).find_map(|owner| {
         let (word, found) = owner.traces.iter().find_map(|word| model.details.traces.get_key_value(*word))?;
-        let mut found =
-            explain(model, owner, area, Some(model.facts.proof(found.file, found.line, word.trim())));
-        if area != Area::Heap {
-            return Some(found);
-        }
-        // Recommend fixes only if the size of this component's buffers is known. The mere presence of a component is no
-        // reason to change its settings.
-        let share = buffers(model, owner, area);
-        found.remedies.retain(|_| !matches!(share, Share::Unknown));
-        Some(weigh_in(model, area, found, share))
+        Some(explain(model, owner, area, Some(model.facts.proof(found.file, found.line, word.trim()))))
     })
 }
 

@@ -6,7 +6,6 @@
 mod cached_buffer_setting;
 mod cleaner_map;
 mod client_response;
-mod consumer_fetch;
 mod container_limit;
 mod direct_exhausted;
 mod explicit_gc_disabled;
@@ -32,12 +31,10 @@ mod oom_flags;
 mod plan_over_limit;
 mod pool_depleted;
 mod pool_level;
-mod remote_fetches;
 mod render;
 mod resident_gap;
 mod several_processes;
 mod thread_buffers;
-mod tls_connections;
 mod uncounted_buffers;
 mod unknown_error;
 mod waiting_threads;
@@ -52,9 +49,9 @@ pub(crate) use render::{findings_text, headline_text, no_finding, proofs};
 use crate::fixes::explanation::is_unconfirmed;
 use crate::fixes::{self, CAP_BYTES, Fix, TRANSFER_BYTES, trial};
 use crate::format::{exact, human};
+use crate::graph::Holder;
 use crate::language::{Language, Text, text};
 use crate::model::{Cited, Dump, Facts, LimitReason, Model, Proof, decode_size, proof_json};
-use heap_owner::Blame;
 
 /// How much a finding matters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -134,27 +131,20 @@ impl Finding {
     }
 }
 
-/// The ids of the findings that give a worst case for the heap, not its measured use.
-const HEAP_WORST_CASES: [&str; 2] = ["consumer-fetch-memory", "remote-fetch-results"];
-
 /// The ids of the failures whose evidence is in the running process, so that an attach or a restart destroys it.
 const CAPTURED: [&str; 2] = ["direct-memory-exhausted", "container-limit"];
 
 /// A rule derives findings from the facts.
 type Rule = fn(&Facts<'_>) -> Vec<Finding>;
 
-const RULES: [Rule; 15] = [
+const RULES: [Rule; 11] = [
     waiting_threads::find,
-    remote_fetches::find,
     garbage::find,
-    held_buffers::find,
     failure_loop::find,
     explicit_gc_disabled::find,
     cached_buffer_setting::find,
     pool_level::find,
-    netty_limit::find,
     map_count::find,
-    tls_connections::find,
     heap_not_reserved::find,
     pool_depleted::find,
     oom_flags::find,
@@ -162,8 +152,8 @@ const RULES: [Rule; 15] = [
 ];
 
 /// Applies every diagnosis rule to the text evidence and the heap dumps. Findings are sorted by severity, then with failures
-/// first, then by the bytes that a fix frees.
-pub(crate) fn apply_rules(model: &Model<'_>) -> Vec<Finding> {
+/// first, then by the bytes that a fix frees. It also returns the holder of the heap, if one is a cause.
+pub(crate) fn apply_rules<'a>(model: &'a Model<'a>) -> (Vec<Finding>, Option<&'a Holder>) {
     let Model { facts, details, .. } = *model;
     let mut findings: Vec<_> = direct_exhausted::find(model).into_iter().collect();
     findings.extend(
@@ -175,13 +165,11 @@ pub(crate) fn apply_rules(model: &Model<'_>) -> Vec<Finding> {
     findings.extend(plan_over_limit::find(model));
     let sized = [no_more_threads::find, metaspace_exhausted::find, container_limit::find, resident_gap::find];
     findings.extend(sized.iter().filter_map(|rule| rule(model)));
-    let heap = heap_exhausted::find(model);
-    let blame = heap.as_ref().map(|(_, blame)| *blame);
-    let heap = heap.map(|(finding, _)| finding).or_else(|| heap_holders::nearly_full(model));
+    let (heap, holder) = heap_exhausted::find(model).or_else(|| heap_holders::nearly_full(model)).unzip();
+    findings.extend(netty_limit::find(model).into_iter().chain(held_buffers::find(model)));
     findings.extend(heap.or_else(|| known_cause::find(model)));
     findings.extend(cleaner_map::find(model));
     findings.extend(kip72_off::find(facts));
-    findings.extend(consumer_fetch::find(model, blame));
     findings.extend(unknown_error::find(facts, details));
     findings.extend(several_processes::find(facts));
     for Finding { id, cause, remedies, .. } in &mut findings {
@@ -190,18 +178,18 @@ pub(crate) fn apply_rules(model: &Model<'_>) -> Vec<Finding> {
             trial::without_proof(model, remedies, CAPTURED.contains(id));
         }
     }
-    // A finding with measured memory use outranks findings that only give a worst case.
-    let is_measured = blame == Some(Blame::Measured)
-        || (blame.is_none() && model.heap_committed.is_some())
-        || findings.iter().any(|finding| matches!(finding.id, "heap-retained" | "resident-gap"));
-    for finding in findings.iter_mut().filter(|finding| is_measured && HEAP_WORST_CASES.contains(&finding.id))
-    {
-        finding.severity = Severity::Note;
-    }
     findings.sort_by_key(|finding| {
         (finding.severity, headline::rank(finding), std::cmp::Reverse(finding.frees_bytes()))
     });
-    findings
+    if let Some(failure) = findings.first_mut().filter(|first| first.severity != Severity::Note) {
+        for (proof, _) in [true, false].into_iter().filter_map(|of_netty| model.leak(of_netty)) {
+            if !failure.evidence.contains(&proof) {
+                failure.cause = Text::join([&failure.cause, &proof.says], " ", "");
+                failure.evidence.push(proof);
+            }
+        }
+    }
+    (findings, holder.flatten())
 }
 
 #[cfg(test)]

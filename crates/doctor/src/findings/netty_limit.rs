@@ -1,13 +1,14 @@
 //! Reports that the direct memory which Netty counts reached Netty's own limit, which is separate from the JVM's.
 
-use super::{Facts, Finding, Fix, Proof, Severity, Text, exact, text};
+use super::{Finding, Fix, Model, Proof, Severity, Text, exact, text};
 use crate::evidence::MemoryKind;
 use crate::fixes::CACHE_CAP;
 
-pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
+pub(super) fn find(model: &Model<'_>) -> Vec<Finding> {
+    let facts = model.facts;
     let failures: Vec<_> = facts.failures(MemoryKind::NettyDirect).collect();
     let Some((_, worst)) = failures.iter().max_by_key(|(_, failure)| failure.requested) else {
-        return counters(facts);
+        return counters(model);
     };
     let number = |bytes: Option<u64>| bytes.map_or("?".to_owned(), exact);
     let (requested, used, limit) = (number(worst.requested), number(worst.allocated), number(worst.limit));
@@ -15,13 +16,13 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
         "Netty's direct memory is exhausted: {requested} bytes requested, {used} of {limit} in use",
         "Netty 的直接内存耗尽：请求 {requested} 字节，{limit} 中已用 {used}"
     );
-    vec![finding(Severity::Critical, title, facts.cite(&failures))]
+    vec![finding(model, Severity::Critical, title, facts.cite(&failures))]
 }
 
 /// Reports each heap dump in which Netty's own direct memory counter has reached 80 % of Netty's limit.
-fn counters(facts: &Facts<'_>) -> Vec<Finding> {
+fn counters(model: &Model<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for dump in &facts.dumps {
+    for dump in &model.facts.dumps {
         let counters = dump.heap.statics.netty.iter().filter_map(|(used, limit)| used.zip(*limit));
         for (used, limit) in counters.filter(|(used, limit)| *limit > 0 && *used >= limit / 10 * 8) {
             let (used, limit) = (exact(used), exact(limit));
@@ -30,29 +31,56 @@ fn counters(facts: &Facts<'_>) -> Vec<Finding> {
                 "Netty 的直接内存将满：{limit} 字节中已用 {used}"
             );
             let proof = dump.proof(format!("PlatformDependent: {used} / {limit}"));
-            findings.push(finding(Severity::Warning, title, vec![proof]));
+            findings.push(finding(model, Severity::Warning, title, vec![proof]));
         }
     }
     findings
 }
 
-fn finding(severity: Severity, title: Text, evidence: Vec<Proof>) -> Finding {
-    let (cause, fix) = explain();
-    Finding { id: "netty-limit", severity, title, cause, evidence, remedies: vec![fix] }
-}
-
-pub(super) fn explain() -> (Text, Fix) {
+fn finding(model: &Model<'_>, severity: Severity, title: Text, mut evidence: Vec<Proof>) -> Finding {
     let cause = text!(
         "Netty, which Kafka itself does not use, retains its chunks and counts its memory separately from the JDK. The two \
          limits add up, so -XX:MaxDirectMemorySize alone does not limit the process.",
-        "插件或探针使用了 Netty，它保留内存块并与 JDK 分开计数：两个上限相加，仅靠 -XX:MaxDirectMemorySize 不能约束整个进程。"
+        "Kafka 自身不使用 Netty。Netty 保留内存块并与 JDK 分开计数：两个上限相加，仅靠 -XX:MaxDirectMemorySize 不能约束整个进程。"
     );
     let action = text!(
-        "set -Dio.netty.maxDirectMemory to what the plugin or agent needs, and size the container for both limits",
-        "按插件所需设置 -Dio.netty.maxDirectMemory，容器限额要同时计入两个上限"
+        "set -Dio.netty.maxDirectMemory to what Netty's users need, and size the container for both limits",
+        "按 Netty 使用方所需设置 -Dio.netty.maxDirectMemory，容器限额要同时计入两个上限"
     );
-    let caution = text!("{CACHE_CAP} has no effect on Netty", "{CACHE_CAP} 对 Netty 的内存不起作用");
-    (cause, Fix::new(action, true).caution(caution))
+    let caution = text!(
+        "a higher limit only delays a leak; {CACHE_CAP} has no effect on Netty",
+        "更高的上限只会推迟泄漏；{CACHE_CAP} 对 Netty 的内存不起作用"
+    );
+    let (cause, fix) =
+        leak(model).map_or((cause, Fix::new(action, true).caution(caution)), |(proof, fix)| {
+            let cause = Text::join([&never_released(), &proof.says], " ", "");
+            evidence.push(proof);
+            (cause, fix)
+        });
+    Finding { id: "netty-limit", severity, title, cause, evidence, remedies: vec![fix] }
+}
+
+pub(super) fn never_released() -> Text {
+    text!(
+        "Netty's pool cannot reuse buffers that are never released.",
+        "Netty 的内存池无法复用从未释放的缓冲区。"
+    )
+}
+
+/// Netty's own report of a leak, if a log has one, and its fix.
+pub(super) fn leak(model: &Model<'_>) -> Option<(Proof, Fix)> {
+    let (proof, method) = model.leak(true)?;
+    let action = match method {
+        Some(method) => text!(
+            "release every ByteBuf that {method} allocates, or upgrade the library that it belongs to",
+            "释放 {method} 分配的每个 ByteBuf，或升级它所属的库"
+        ),
+        None => text!(
+            "release every ByteBuf; -Dio.netty.leakDetection.level=advanced logs the code that does not",
+            "释放每个 ByteBuf；-Dio.netty.leakDetection.level=advanced 会记录未释放的代码"
+        ),
+    };
+    Some((proof, Fix::new(action, true)))
 }
 
 #[cfg(test)]

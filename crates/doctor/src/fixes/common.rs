@@ -255,21 +255,17 @@ fn fewer_readers(model: &Model<'_>, plan: &JvmPlan, readers: &JvmTerm) -> Fix {
     let facts = model.facts;
     let (name, now) = ("remote.log.reader.threads", now(model, Some(readers.threads)));
     let fewer = (plan.limit_bytes / 8 / readers.each_bytes.max(1)).max(DEFAULT_READERS);
-    let (action, to, each) = if facts.assumes("fetch.max.bytes") {
+    let (action, to) = if facts.assumes("fetch.max.bytes") {
         let action = text!("lower {name}{now} towards {DEFAULT_READERS}", "把 {name}{now}逐步降到 {DEFAULT_READERS}"; now);
-        (action, To::Lower, "fetch.max.bytes".to_owned())
+        (action, To::Lower)
     } else {
-        (
-            text!("set {name}={fewer}{now}", "设置 {name}={fewer}{now}"; now),
-            To::Value(fewer),
-            human(readers.each_bytes),
-        )
+        (text!("set {name}={fewer}{now}", "设置 {name}={fewer}{now}"; now), To::Value(fewer))
     };
     let frees = readers.threads.saturating_sub(fewer).saturating_mul(readers.each_bytes);
-    Fix::new(action, true).moves(name, to).frees(Some(frees)).caution(text!(
-        "each thread removed frees up to {each}; consumers of tiered data wait longer",
-        "每减少一个线程最多释放 {each}；读取分层数据的消费者要等更久"
-    ))
+    Fix::new(action, true)
+        .moves(name, to)
+        .frees(Some(frees))
+        .caution(text!("consumers of tiered data wait longer", "读取分层数据的消费者要等更久"))
 }
 
 /// A fix that lowers a broker's worst case of direct memory.

@@ -8,14 +8,15 @@ use super::explanation::Explanation;
 use super::fix::{Fix, Prediction, To};
 use super::trial;
 use crate::catalog::advice::{Advice, Amount, THREAD_COUNT, When};
-use crate::catalog::{Area, Buffer, Cause, HEAP_OPTION, RAISE_HEAP, Sharers, Side, is_kafka, package_root};
+use crate::catalog::{
+    Area, Buffer, Cause, HEAP_OPTION, RAISE_HEAP, Sharers, Side, is_jdk, is_kafka, package_root,
+};
 use crate::causes::fetches::exceeds_fetch;
 use crate::causes::heap::Measured;
 use crate::causes::pipeline::{Pipeline, Stage};
 use crate::causes::place::places;
 use crate::format::{exact, human};
 use crate::graph::{Holder, short, short_step};
-use crate::heap::naming::is_jdk;
 use crate::language::{Text, text};
 use crate::model::owner::is_tiered_plugin;
 use crate::model::{Model, agent};
@@ -148,7 +149,14 @@ fn names_all_places(model: &Model<'_>, row: &Cause) -> bool {
 
 /// The cause and the fixes of a row, whichever evidence has led to it.
 pub(crate) fn explain(model: &Model<'_>, row: &Cause, area: Area, budget: &Budget<'_>) -> Explanation {
-    let mut found = Explanation::says(text_of(row.cause));
+    let is_stored = row.id == "declared-records" && model.has_cleaner_failed();
+    let mut found = Explanation::says(match is_stored {
+        true => text!(
+            "The log cleaner cannot expand a compressed record that is already stored, so compaction has stopped.",
+            "日志清理器无法解压一条已经写入的压缩记录，因此日志压缩已停止。"
+        ),
+        false => text_of(row.cause),
+    });
     for fix in row.fixes.iter().filter_map(|advice| fix(model, row, advice, budget)) {
         match trial::in_force(model, row.side, &fix) {
             None => found.remedies.push(fix),

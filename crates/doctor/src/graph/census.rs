@@ -15,8 +15,6 @@ const MAX_LABELS: usize = 1 << 19;
 const MAX_FRAMES: usize = 1 << 17;
 /// The number of arrays that must have space for 8-byte references before references count as uncompressed.
 const MIN_SAMPLES: u64 = 20;
-/// The dump offset of an array with at most this many elements is kept, because the array may hold the text of a name.
-const MAX_TEXT_ELEMENTS: u32 = 32_767;
 
 /// The static fields in which the JDK's `Unsafe` has the size of an array's header and that of a reference.
 const LAYOUT_FIELDS: [&[u8]; 2] = [b"ARRAY_BYTE_BASE_OFFSET", b"ARRAY_OBJECT_INDEX_SCALE"];
@@ -121,11 +119,6 @@ pub(super) struct Census {
     tight_arrays: u64,
     /// Whether an array has no space for any header, which shows that the ids are not addresses.
     has_false_addresses: bool,
-}
-
-/// Whether a primitive array may be the text of a name, so that the graph keeps its offset in the dump.
-pub(super) fn may_be_text(kind: FieldType, count: u32) -> bool {
-    matches!(kind, FieldType::Byte | FieldType::Char) && count <= MAX_TEXT_ELEMENTS
 }
 
 /// Packs two small numbers into a key for an [`IdMap`], which expects object addresses as keys.
@@ -319,7 +312,7 @@ impl Visitor for Census {
     fn primitive_array(&mut self, _at: u64, id: u64, kind: FieldType, count: u32) -> Reading {
         self.object(id);
         self.last_elements = Some((id, u64::from(count) * kind.size_bytes(0) as u64));
-        self.array_words += if may_be_text(kind, count) { 2 } else { 0 };
+        self.array_words += 1;
         Reading::Skip
     }
 

@@ -5,10 +5,10 @@ use std::ops::Range;
 
 use super::census::{BUILT_IN_CLASSES, BUILT_IN_LABELS, Census, LabelKind};
 use super::short;
-use crate::catalog::{Cause, is_kafka};
+use crate::catalog::{Cause, is_jdk, is_kafka};
 use crate::heap::Progress;
-use crate::heap::naming::{is_jdk, java_name};
 use crate::heap::pass::walk_whole;
+use crate::heap::text::java_name;
 use crate::hprof::{FieldType, Header, Origin, Place, Visitor};
 use crate::pattern::pattern;
 use crate::terminal::plain;
@@ -47,41 +47,12 @@ pub(super) enum Extra {
     Coder(u32),
     /// The machine words of a virtual thread's stack, which follow the fields in the JVM but not in the dump.
     StackWords(u32),
-    /// The offset of the instance's record in the dump, from which its numbers are read on demand.
-    Place,
 }
 
 impl Extra {
     pub(super) fn words(self) -> usize {
-        match self {
-            Self::None => 0,
-            Self::Place => 2,
-            _ => 1,
-        }
+        usize::from(!matches!(self, Self::None))
     }
-}
-
-/// Whether instances of a class may have the value of a setting, a client's state, or the size of a failed operation.
-fn has_numbers(name: &str) -> bool {
-    matches!(
-        name,
-        "java.lang.Integer"
-            | "java.lang.Long"
-            | "java.lang.Boolean"
-            | "java.util.concurrent.atomic.AtomicBoolean"
-    ) || (name.starts_with("sun.nio.ch.") && name.ends_with("SelectorImpl"))
-        || (is_kafka(name)
-            && matches!(
-                short(name),
-                "NetworkReceive"
-                    | "FetchConfig"
-                    | "ShareFetchConfig"
-                    | "Fetcher"
-                    | "BufferPool"
-                    | "ProducerBatch"
-                    | "ConsumerRecord"
-                    | "DefaultRecord"
-            ))
 }
 
 #[derive(Debug, Clone, Default)]
@@ -153,7 +124,7 @@ fn indexes(range: &Range<u32>) -> Range<usize> {
 /// loaders are not omitted.
 fn is_transparent(name: &str) -> bool {
     let collection = pattern!(
-        r"^(?:java\.(?:util|lang|nio)|scala|kotlin|org\.pcollections|it\.unimi\.dsi|org\.eclipse\.collections|org\.apache\.kafka\.(?:timeline|server\.immutable))\.|\.common\.(?:collect|cache)\.|\.(?:caffeine|jctools)\.|\$\$Lambda|\.ImplicitLinkedHash|\.CopyOnWriteMap$|\.OffsetMetadataManager\$Offsets$|^kafka\.utils\.Pool$"
+        r"^(?:java\.(?:util|lang|nio)|scala|kotlin|org\.apache\.kafka\.(?:timeline|server\.immutable))\.|\.common\.(?:collect|cache)\.|\.(?:caffeine|jctools|pcollections|unimi\.dsi|eclipse\.collections)\.|\$\$Lambda|\.ImplicitLinkedHash|\.CopyOnWriteMap$|\.OffsetMetadataManager\$Offsets$|^kafka\.utils\.Pool$"
     );
     let holder = pattern!(
         r"^java\..*(?:PoolExecutor(?:\$Worker)?$|ForkJoinPool$|\.Timer|\.TaskQueue|\.Thread(?:\$FieldHolder)?$|ClassLoader$|\.logging\.)"
@@ -208,9 +179,6 @@ impl Classes {
     fn place_fields(&self, index: u32, layout: &mut Layout, slots: &mut Vec<Slot>) {
         let first = slots.len() as u32;
         let mut bytes = self.census.header_bytes();
-        if has_numbers(&self.name(index)) {
-            layout.extra = Extra::Place;
-        }
         let mut keeps_referent = false;
         let is_thread_local = self.name(index) == "java.lang.ThreadLocal$ThreadLocalMap$Entry";
         for class in self.lineage(index) {
@@ -255,19 +223,16 @@ impl Classes {
         layout.slots = first..slots.len() as u32;
     }
 
-    /// The offset and the size of a primitive field of `class`, within an instance's dumped fields.
-    pub(super) fn primitive(&self, class: u32, name: &str) -> Option<(usize, usize)> {
-        let mut offset = 0;
-        for label in self.lineage(class).flat_map(|class| self.census.classes[class as usize].fields.clone())
-        {
-            let LabelKind::Field(kind) = self.kind(label) else { continue };
+    /// The primitive fields of `class`, each with its label, its type and its place within an instance's dumped fields.
+    pub(super) fn primitives(&self, class: u32) -> impl Iterator<Item = (u32, FieldType, Range<usize>)> {
+        let labels = self.lineage(class).flat_map(|class| self.census.classes[class as usize].fields.clone());
+        let mut end = 0;
+        labels.filter_map(move |label| {
+            let LabelKind::Field(kind) = self.kind(label) else { return None };
             let size = kind.size_bytes(self.census.id_bytes);
-            if kind != FieldType::Object && self.member(label) == name {
-                return Some((offset, size));
-            }
-            offset += size;
-        }
-        None
+            end += size;
+            (kind != FieldType::Object).then_some((label, kind, end - size..end))
+        })
     }
 
     /// For each class, what `find` returns for the nearest class of Kafka in its lineage. `find` gets that class and its
@@ -293,9 +258,11 @@ impl Classes {
     /// An upper bound on the size of all objects' data in the object graph, counted in 32-bit words.
     pub(super) fn words(&self) -> u64 {
         let of_classes = self.census.classes.iter().zip(&self.layouts).map(|(class, layout)| {
-            let each = layout.slots.len() as u64 + layout.extra.words() as u64;
+            let each = layout.slots.len() as u64 + layout.extra.words() as u64 + 1;
             // An instance record that is shorter than its class's layout takes no space in the graph.
-            each * class.instances.min(class.dumped_bytes / u64::from(layout.dumped_bytes.max(1)))
+            each * class
+                .instances
+                .min(class.dumped_bytes.checked_div(layout.dumped_bytes.into()).unwrap_or(u64::MAX))
         });
         of_classes.sum::<u64>() + self.census.array_words
     }

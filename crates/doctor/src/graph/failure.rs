@@ -4,13 +4,13 @@
 use std::io;
 
 use super::census::LabelKind;
-use super::classes::Classes;
+use super::classes::{Classes, TRANSPARENT};
 use super::objects::Graph;
 use super::sources::{Named, thread_names};
 use super::tree::Tree;
 use crate::catalog::condition::SourceKind;
+use crate::catalog::is_jdk;
 use crate::heap::Progress;
-use crate::heap::naming::is_jdk;
 use crate::heap::pass::walk_whole;
 use crate::hprof::{ClassDump, Header, Origin, Visitor, number};
 
@@ -107,10 +107,24 @@ pub(super) fn frames<'a>(graph: &Graph<'a>) -> &'a [u32] {
     graph.failed.serial.and_then(|serial| graph.classes.census.stacks.get(&serial)).map_or(&[], |stack| stack)
 }
 
-/// The collections and buffers that the failed thread was enlarging: the local variables of the JDK's methods at the top of
-/// its stack.
+/// The number of frames at the top of the failed stack that belong to the JDK or to a library of collections.
+fn collection_depth(graph: &Graph<'_>) -> usize {
+    let is_collection = |label: u32| graph.classes.shown(label) == TRANSPARENT;
+    frames(graph)
+        .iter()
+        .take_while(|label| !graph.classes.is_outside_jdk(**label) || is_collection(**label))
+        .count()
+}
+
+/// The methods that made the failed allocation: those of the JDK and of collections, and their caller.
+pub(super) fn allocating<'a>(graph: &Graph<'a>) -> &'a [u32] {
+    let frames = frames(graph);
+    &frames[..frames.len().min(collection_depth(graph) + 1)]
+}
+
+/// The collections and buffers that the failed thread was enlarging: the local variables of their methods.
 pub(super) fn enlarged(graph: &Graph<'_>) -> Vec<u32> {
-    let depth = frames(graph).iter().take_while(|label| !graph.classes.is_outside_jdk(**label)).count();
+    let depth = collection_depth(graph);
     graph.failed.locals.iter().filter(|(frame, _)| *frame < depth).map(|(_, object)| *object).collect()
 }
 

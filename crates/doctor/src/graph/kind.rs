@@ -3,9 +3,8 @@
 use super::{Holder, Level, OnStack, SourceKind};
 use crate::catalog::condition::Condition;
 use crate::catalog::{
-    Area, CAUSES, Cause, MANY_CLIENTS, Process, is_jvm_table, is_kafka, package_root, short, table,
+    Area, CAUSES, Cause, MANY_CLIENTS, Process, is_jdk, is_jvm_table, is_kafka, package_root, short, table,
 };
-use crate::heap::naming::is_jdk;
 
 /// A collection may leak if it has this many entries for each of its owners, and at least [`LEAKED_ENTRIES`].
 const ENTRIES_PER_OWNER: u64 = 100;

@@ -1,16 +1,19 @@
-//! What holds the heap, found in the object graph of a dump.
+//! What holds the heap and the native buffers, found in the object graph of a dump.
 //!
 //! `census` counts, `objects` stores the graph in a mapped temporary file, `tree` gives each live object one parent, `groups`
-//! merges objects by their path of fields, and `choice` picks the holders. `levels`, `lifecycle`, `operation` and `sources`
-//! measure the same facts for each holder, and `kind` finds the row whose conditions they meet. The file takes about 45 bytes per object; anonymous
+//! merges objects by their path of fields, and `choice` picks the holders. `entries`, `levels`, `lifecycle`, `operation` and `sources`
+//! measure the same facts for each holder, and `kind` finds the row whose conditions they meet. `buffers` attributes the native allocations.
+//! The file takes about 50 bytes per object; anonymous
 //! memory follows the classes, not the objects. Input is untrusted.
 
 mod addresses;
+mod buffers;
 mod census;
 mod choice;
 mod classes;
 mod clients;
 mod configuration;
+mod entries;
 mod failure;
 mod groups;
 mod icicle;
@@ -34,19 +37,22 @@ use std::path::PathBuf;
 pub(crate) use crate::catalog::condition::SourceKind;
 use crate::catalog::{Cause, Process};
 pub(crate) use crate::catalog::{short, short_step};
+use crate::error::DoctorError;
 use crate::format::{exact, human};
 use crate::heap::pass::walk_whole;
-use crate::heap::{Heap, Progress};
+use crate::heap::{Handles, Heap, Options, Progress};
 use crate::hprof::{Header, Origin};
 use crate::language::{Text, text};
 use crate::pattern::pattern;
 use crate::temporary;
 use crate::terminal::plain;
 
+use buffers::Buffers;
 use census::Census;
 use classes::Classes;
 pub(crate) use clients::{Client, Creator};
 pub(crate) use configuration::Configuration;
+pub(crate) use entries::{Entries, Field};
 pub(crate) use failure::FailedThread;
 pub(crate) use icicle::Icicle;
 pub(crate) use levels::{Level, Levels};
@@ -59,7 +65,7 @@ pub(crate) use workers::Workers;
 
 /// The result of analyzing what fills the Java heap in one heap dump.
 #[derive(Debug, Clone)]
-pub(crate) struct HeapUse {
+pub struct HeapUse {
     pub(crate) path: PathBuf,
     pub(crate) time_ms: u64,
     /// The size of the heap dump, in bytes.
@@ -137,6 +143,8 @@ pub struct Holder {
     pub(crate) retained_bytes: u64,
     /// The Java class of the entries that this heap holder contains, and the number of those entries.
     pub(crate) entries: Option<(String, u64)>,
+    /// What a sample of the objects that multiply has in common.
+    pub(crate) compared: Option<Entries>,
     /// The classes with the most bytes in the holder.
     pub(crate) classes: Vec<ClassUse>,
     /// Those of its classes that a condition of the catalog asks for.
@@ -224,47 +232,66 @@ pub(crate) fn most_telling(heaps: &[HeapUse]) -> Option<&HeapUse> {
     heaps.iter().max_by_key(|heap| heap.rank())
 }
 
-/// Finds the holders of a dump's heap. A dump that was written on an OutOfMemoryError is analyzed even if the caller did not
-/// ask for it. `is_wanted` is told whether the dump is a broker's.
-pub(crate) fn analyze(
+/// Reads a dump. The holders of its heap are found too if it was written on an OutOfMemoryError, or if `is_wanted` says so. That
+/// is told whether the dump is a broker's.
+///
+/// # Errors
+/// The file cannot be read, or is no heap dump of a JVM.
+pub fn read(
     origin: &Origin,
-    heap: &Heap,
-    is_wanted: impl Fn(bool) -> bool,
+    options: &Options,
+    is_wanted: impl Fn(&Heap, bool) -> bool,
     progress: &Progress,
     tell: &dyn Fn(&Text),
-) -> Option<HeapUse> {
-    let header = Header::read(origin).ok()?;
-    let (failed_thread, is_broker) = failure::glance(origin, &header).ok()?;
-    if !is_wanted(is_broker) && failed_thread.is_none() {
-        return None;
-    }
-    let path = plain(&origin.path().display().to_string());
-    let condition = &heap.condition;
-    let is_complete =
-        condition.truncated.is_none() && !condition.end_missing && condition.problems.is_empty();
-    let found = find((origin, &header), failed_thread, is_complete, progress, tell)
-        .unwrap_or_else(|error| Err(error.to_string().into()));
-    let holders = found.map_err(|why| text!("cannot find what holds the heap in {path}: {why}", "无法确定 {path} 中是谁占用堆：{why}"; why));
-    if let Err(why) = &holders {
-        tell(why);
-    }
-    Some(HeapUse {
-        path: origin.path().to_path_buf(),
+) -> Result<(Heap, Option<HeapUse>), DoctorError> {
+    let (header, first_pass) = (Header::read(origin)?, progress.now().0);
+    let failed = |error| DoctorError::io(&origin.path, error);
+    let (mut heap, handles) = Heap::read(origin, &header, options, progress).map_err(failed)?;
+    let (failed_thread, is_broker) = failure::glance(origin, &header).map_err(failed)?;
+    let wants_holders = failed_thread.is_some() || is_wanted(&heap, is_broker);
+    let found = match heap.objects > 0 && (wants_holders || !handles.of_allocations.is_empty()) {
+        true => {
+            find((origin, &header), &mut heap, Job { failed_thread, handles, wants_holders }, progress, tell)
+        }
+        false => Ok(Ok(None)),
+    };
+    let path = plain(&origin.path.display().to_string());
+    let found = found.unwrap_or_else(|error| Err(error.to_string().into()));
+    let found = found.map_err(|why| text!("cannot find what holds the heap in {path}: {why}", "无法确定 {path} 中是谁占用堆：{why}"; why));
+    heap.condition.no_graph = found.as_ref().err().inspect(|why| tell(why)).cloned();
+    (heap.condition.passes, heap.condition.bytes_read) = (progress.now().0 - first_pass, origin.bytes_read());
+    heap.set_aside_unheld();
+    let used = found.transpose().filter(|_| wants_holders).map(|holders| HeapUse {
+        path: origin.path.clone(),
         time_ms: header.time_ms,
-        size_bytes: condition.size_bytes,
+        size_bytes: origin.size_bytes,
         is_of_failure: failed_thread.is_some(),
-        is_complete,
+        is_complete: is_whole(&heap),
         holders,
-    })
+    });
+    Ok((heap, used))
+}
+
+/// Whether the file has all records of the dump.
+fn is_whole(heap: &Heap) -> bool {
+    heap.condition.truncated.is_none() && !heap.condition.end_missing && heap.condition.problems.is_empty()
+}
+
+/// What a graph is built for.
+struct Job {
+    /// The serial number of the thread that ran out of memory.
+    failed_thread: Option<u32>,
+    handles: Handles,
+    wants_holders: bool,
 }
 
 fn find(
     dump: (&Origin, &Header),
-    failed_thread: Option<u32>,
-    is_complete: bool,
+    heap: &mut Heap,
+    Job { failed_thread, handles, wants_holders }: Job,
     progress: &Progress,
     tell: &dyn Fn(&Text),
-) -> io::Result<Result<Holders, Text>> {
+) -> io::Result<Result<Option<Holders>, Text>> {
     let (origin, header) = dump;
     let mut census = Census::new(header.id_bytes);
     walk_whole(origin, header, progress, &mut census)?;
@@ -276,21 +303,14 @@ fn find(
     let file_bytes = 8 * lengths.objects as u64 + 4 * (of_tree as u64 + lengths.numbers() as u64);
     let directory = temporary::directory();
     let (needed, place) = (human(file_bytes), plain(&directory.display().to_string()));
-    let warning = if temporary::is_in_memory(&directory) {
-        text!(
-            ", which is in memory and counts toward a container's limit; set TMPDIR to a directory on a disk to avoid that",
-            "；该目录位于内存中，会计入容器的内存限制；把 TMPDIR 设为磁盘上的目录即可避免"
-        )
-    } else {
-        Text::verbatim("")
-    };
+    let described = temporary::describe(&directory);
     tell(&text!(
-        "the graph of {objects} objects takes {needed} of temporary space in {place}{warning}",
-        "{objects} 个对象的引用图需要 {place} 中 {needed} 的临时空间{warning}",
+        "the graph of {objects} objects takes {needed} of temporary space in {described}",
+        "{objects} 个对象的引用图需要 {needed} 的临时空间，位于 {described}",
         objects = exact(classes.census.objects);
-        warning
+        described
     ));
-    let mut scratch = match Scratch::new(&directory, file_bytes) {
+    let mut scratch = match Scratch::new(file_bytes) {
         Ok(scratch) => scratch,
         Err(error) => {
             return Ok(Err(text!(
@@ -301,13 +321,22 @@ fn find(
     };
     let (wide, numbers) = scratch.split(lengths.objects);
     let (of_tree, of_graph) = numbers.split_at_mut(of_tree);
-    let graph = Graph::read(dump, &classes, lengths, (&mut *wide, of_graph), failed_thread, progress)?;
+    let mut ids: Vec<_> = handles.of_allocations.iter().map(|(_, id)| *id).collect();
+    ids.sort_unstable();
+    let graph =
+        Graph::read(dump, &classes, lengths, (&mut *wide, of_graph), (failed_thread, &ids), progress)?;
+    let buffers = Buffers::of(handles, wide);
     let least_heap_bytes = addresses::least_heap_bytes(wide).filter(|_| header.id_bytes == 8);
     let (wasted_bytes, filler_bytes) =
         failed_thread.map_or((0, 0), |_| addresses::wasted_bytes(&graph, wide));
     // A collection precedes a failure, so its dump has no garbage that could pass for a lost root.
-    let lacks_roots = !is_complete && (failed_thread.is_some() || classes.census.roots == 0);
+    let lacks_roots = !is_whole(heap) && (failed_thread.is_some() || classes.census.roots == 0);
     let mut tree = Tree::grow(&graph, wide, of_tree, lacks_roots, progress);
+    buffers.attribute(origin, &graph, &mut tree, heap)?;
+    if !wants_holders {
+        return Ok(Ok(None));
+    }
+    tree.sum(&graph);
     tree.unreached_bytes = tree.unreached_bytes.saturating_sub(filler_bytes);
-    summary::of(origin, &graph, tree, least_heap_bytes, wasted_bytes).map(Ok)
+    summary::of(origin, &graph, tree, least_heap_bytes, wasted_bytes).map(|holders| Ok(Some(holders)))
 }

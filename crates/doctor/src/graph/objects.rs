@@ -5,10 +5,10 @@
 use std::collections::{BTreeMap, HashSet};
 use std::io;
 
-use super::census::{JVM_ROOTS, LOCALS, THREADS, may_be_text};
+use super::census::{JVM_ROOTS, LOCALS, THREADS};
 use super::classes::{Classes, Extra, Layout, TRANSPARENT};
+use crate::catalog::is_jdk;
 use crate::heap::Progress;
-use crate::heap::naming::is_jdk;
 use crate::heap::pass::walk_whole;
 use crate::heap::text::decode;
 use crate::hprof::{FieldType, Header, Origin, Reading, Root, Visitor, number};
@@ -17,6 +17,12 @@ use crate::hprof::{FieldType, Header, Origin, Reading, Root, Visitor, number};
 const OBJECTS_PER_BUCKET: usize = 8;
 /// The maximum number of bytes that are read of a name in the heap dump.
 pub(super) const MAX_NAME_BYTES: usize = 200;
+/// A longer string is no name and no setting.
+const MAX_TEXT_ELEMENTS: u32 = 32_767;
+/// The package whose methods make I/O calls with temporary buffers.
+pub(super) const IO_PACKAGE: &str = "sun.nio.ch.";
+/// The most local variables that are kept because they may refer to a native buffer.
+const MAX_BUFFER_LOCALS: usize = 1 << 18;
 /// The most local variables of the failed thread that are kept.
 const MAX_LOCALS: usize = 1 << 14;
 /// The maximum number of stack frames that are searched for a method known to allocate a heap holder's memory.
@@ -68,13 +74,27 @@ pub(super) struct Graph<'a> {
     size: &'a [u32],
     /// For each heap object, the index in the array `words` at which the object's data begins.
     start: &'a [u32],
-    /// The data of all objects. An instance has its references and one optional extra value. A reference array has the
-    /// number of its non-null elements, then those elements. A short byte or char array has its offset in the dump.
+    /// The data of all objects. An instance has its references, one optional extra value, and the low half of its offset in
+    /// the dump. A primitive array has only that half. A reference array has the number of its non-null elements, then those.
     words: &'a [u32],
+    /// The indexes in `words` at which the high half of the offsets grows.
+    wraps: Vec<u32>,
+    /// The local variables that refer to direct buffers, and all those of I/O calls, by object and innermost first.
+    buffer_locals: Vec<Local>,
     pub(super) roots: &'a [RankedRoot],
     pub(super) failed: FailedRoots,
     /// The object of each thread whose stack is known, by its serial number.
     pub(super) threads: BTreeMap<u32, u32>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Local {
+    object: u32,
+    /// The serial number of the thread.
+    pub(super) thread: u32,
+    frame: usize,
+    /// The label of the method.
+    pub(super) method: u32,
 }
 
 /// The GC roots of the thread that ran out of memory.
@@ -88,13 +108,13 @@ pub(super) struct FailedRoots {
 
 impl<'a> Graph<'a> {
     /// Reads the object graph from the dump. `addresses` is scratch space with one element for each object, and has
-    /// their addresses afterwards.
+    /// their addresses afterwards. `buffers` has the sorted ids of the direct buffers whose local variables are wanted.
     pub(super) fn read(
         (origin, header): (&Origin, &Header),
         classes: &'a Classes,
         lengths: Lengths,
         (addresses, numbers): (&mut [u64], &'a mut [u32]),
-        failed_thread: Option<u32>,
+        (failed_thread, buffers): (Option<u32>, &[u64]),
         progress: &Progress,
     ) -> io::Result<Self> {
         let (class, rest) = numbers.split_at_mut(lengths.objects);
@@ -117,6 +137,9 @@ impl<'a> Graph<'a> {
             roots,
             failed: FailedRoots { serial: failed_thread, ..FailedRoots::default() },
             threads: BTreeMap::new(),
+            buffers,
+            buffer_locals: Vec::new(),
+            wraps: Vec::new(),
             used: 0,
             rooted: 0,
             last: 0,
@@ -126,7 +149,20 @@ impl<'a> Graph<'a> {
         for (label, id) in &classes.census.statics {
             linker.add_root(1, *id, *label);
         }
-        let Linker { class, size, start, words, roots, rooted, mut failed, threads, .. } = linker;
+        let Linker {
+            class,
+            size,
+            start,
+            words,
+            roots,
+            rooted,
+            mut failed,
+            threads,
+            wraps,
+            mut buffer_locals,
+            ..
+        } = linker;
+        buffer_locals.sort_unstable();
         failed.locals.sort_unstable();
         let roots = &mut roots[..rooted];
         let of_jdk: Vec<bool> = (0..classes.layouts.len() as u32)
@@ -138,7 +174,7 @@ impl<'a> Graph<'a> {
             }
         }
         roots.sort_unstable();
-        Ok(Self { classes, class, size, start, words, roots, failed, threads })
+        Ok(Self { classes, class, size, start, words, wraps, buffer_locals, roots, failed, threads })
     }
 
     /// The number of objects in the graph, including object 0, which stands for null.
@@ -244,69 +280,85 @@ impl<'a> Graph<'a> {
             .collect()
     }
 
-    /// The value of each integer or boolean field, if its object has an [`Extra::Place`]. The dump is read in order.
+    /// The local variables that refer to a direct buffer, or to an object of an I/O call.
+    pub(super) fn locals_at(&self, object: u32) -> &[Local] {
+        let rest = &self.buffer_locals[self.buffer_locals.partition_point(|local| local.object < object)..];
+        &rest[..rest.partition_point(|local| local.object == object)]
+    }
+
+    /// The offset in the dump of what follows the object's own id and stack trace.
+    fn place(&self, object: u32) -> Option<u64> {
+        let layout = Some(self.layout(object)).filter(|layout| !layout.is_array && self.bytes(object) > 0)?;
+        let index =
+            self.start[object as usize] as usize + self.references(object).len() + layout.extra.words();
+        let high = self.wraps.partition_point(|wrap| *wrap as usize <= index) as u64;
+        Some((high << 32 | u64::from(self.words[index])) + 5 + self.classes.census.id_bytes as u64)
+    }
+
+    /// The bytes of an instance's fields, as the dump has them. Other objects have none.
+    pub(super) fn fields(&self, origin: &Origin, object: u32) -> io::Result<Vec<u8>> {
+        let Some(at) = self.place(object) else { return Ok(Vec::new()) };
+        let mut bytes = vec![0; self.layout(object).dumped_bytes as usize];
+        origin.fill(at + self.classes.census.id_bytes as u64 + 4, &mut bytes)?;
+        Ok(bytes)
+    }
+
+    /// The type, the length and the first bytes of a primitive array.
+    pub(super) fn array(
+        &self,
+        origin: &Origin,
+        object: u32,
+        max_bytes: usize,
+    ) -> io::Result<Option<(FieldType, u32, Vec<u8>)>> {
+        let kind = u8::try_from(self.class(object)).ok().and_then(FieldType::from_number);
+        let Some((kind, at)) = kind.zip(self.place(object)) else { return Ok(None) };
+        let mut length = [0; 4];
+        origin.fill(at, &mut length)?;
+        let length = u32::from_be_bytes(length);
+        let mut bytes = vec![0; (length as usize).saturating_mul(kind.size_bytes(0)).min(max_bytes)];
+        origin.fill(at + 5, &mut bytes)?;
+        Ok(Some((kind, length, bytes)))
+    }
+
+    /// The value of each integer or boolean field.
     pub(super) fn numbers(&self, origin: &Origin, fields: &[(u32, &str)]) -> io::Result<Vec<Option<i64>>> {
-        let place = |(index, &(object, name)): (usize, &(u32, &str))| {
-            matches!(self.layout(object).extra, Extra::Place).then_some(())?;
-            let (offset, size) = self.classes.primitive(self.class(object), name)?;
-            let extra = self.start[object as usize] as usize + self.references(object).len();
-            let [high, low] = *self.words.get(extra..)?.first_chunk()?;
-            // A record has a tag, two ids and two numbers before its fields.
-            let before = 9 + 2 * self.classes.census.id_bytes + offset;
-            Some(((u64::from(high) << 32 | u64::from(low)) + before as u64, size, index))
+        let read = |&(object, name): &(u32, &str)| {
+            let field = self
+                .classes
+                .primitives(self.class(object))
+                .find(|(label, ..)| self.classes.member(*label) == name);
+            let field = field.filter(|(_, kind, _)| !matches!(kind, FieldType::Float | FieldType::Double));
+            let Some((.., place)) = field else { return Ok(None) };
+            let unused = 64 - 8 * place.len();
+            Ok(self
+                .fields(origin, object)?
+                .get(place)
+                .map(|bytes| (number(bytes) << unused).cast_signed() >> unused))
         };
-        let mut places: Vec<_> = fields.iter().enumerate().filter_map(place).collect();
-        places.sort_unstable();
-        let (mut numbers, mut reader) = (vec![None; fields.len()], origin.reader());
-        for same in places.chunk_by(|one, other| one.0 == other.0) {
-            let ((at, size, _), mut bytes) = (same[0], [0; 8]);
-            if reader.fill(at, &mut bytes[..size])? == size {
-                let value = i64::from_be_bytes(bytes) >> (64 - 8 * size);
-                same.iter().for_each(|(.., index)| numbers[*index] = Some(value));
-            }
-        }
-        Ok(numbers)
+        fields.iter().map(read).collect()
     }
 
-    /// The offset in the dump of a short `String`'s characters, and its `coder` field (Latin-1 or UTF-16).
-    fn text_place(&self, object: u32) -> Option<(u64, Option<i64>)> {
-        let array = self
-            .field(object, "value")
-            .filter(|_| self.classes.name(self.class(object)) == "java.lang.String")?;
-        let is_text = [FieldType::Byte as u32, FieldType::Char as u32].contains(&self.class(array));
-        // The object graph stores no dump offset for an array that is too long. Such an array's start index is the end of
-        // `words`, so this lookup returns `None` for it.
-        let [high, low] =
-            *self.words.get(self.start[array as usize] as usize..)?.first_chunk().filter(|_| is_text)?;
-        let coder =
-            matches!(self.layout(object).extra, Extra::Coder(_)).then(|| i64::from(self.extra(object)));
-        Some((u64::from(high) << 32 | u64::from(low), coder))
+    /// The array of a `String`.
+    pub(super) fn characters(&self, object: u32) -> Option<u32> {
+        self.field(object, "value").filter(|_| self.classes.name(self.class(object)) == "java.lang.String")
     }
 
-    /// The text of each object that is a short `String`. The dump is read in order, so gzip is decompressed at most once.
+    /// The text of each object that is a short `String`.
     pub(super) fn texts(
         &self,
         origin: &Origin,
         objects: &[u32],
         max_bytes: usize,
     ) -> io::Result<Vec<Option<String>>> {
-        let places =
-            objects.iter().enumerate().filter_map(|(index, object)| Some((self.text_place(*object)?, index)));
-        let mut places: Vec<_> = places.collect();
-        places.sort_unstable();
-        let (mut texts, mut reader) = (vec![None; objects.len()], origin.reader());
-        for same in places.chunk_by(|one, other| one.0 == other.0) {
-            let (at, coder) = same[0].0;
-            let mut header = [0; 5];
-            let at = at + self.classes.census.id_bytes as u64 + 5;
-            reader.fill(at, &mut header)?;
-            let Some(kind) = FieldType::from_number(header[4]) else { continue };
-            let mut bytes = vec![0; (number(&header[..4]) as usize * kind.size_bytes(0)).min(max_bytes)];
-            reader.fill(at + 5, &mut bytes)?;
-            let text = decode(kind, &bytes, coder);
-            same.iter().for_each(|(_, index)| texts[*index] = Some(text.clone()));
-        }
-        Ok(texts)
+        let read = |&object: &u32| {
+            let Some(array) = self.characters(object) else { return Ok(None) };
+            let coder =
+                matches!(self.layout(object).extra, Extra::Coder(_)).then(|| i64::from(self.extra(object)));
+            let array =
+                self.array(origin, array, max_bytes)?.filter(|(_, length, _)| *length <= MAX_TEXT_ELEMENTS);
+            Ok(array.map(|(kind, _, bytes)| decode(kind, &bytes, coder)))
+        };
+        objects.iter().map(read).collect()
     }
 }
 
@@ -388,6 +440,9 @@ struct Linker<'a, 'i> {
     roots: &'a mut [RankedRoot],
     failed: FailedRoots,
     threads: BTreeMap<u32, u32>,
+    buffers: &'i [u64],
+    buffer_locals: Vec<Local>,
+    wraps: Vec<u32>,
     used: usize,
     rooted: usize,
     /// The index of the object that was read last. The next one usually follows it in memory.
@@ -408,7 +463,7 @@ impl Linker<'_, '_> {
         }
         self.class[self.last] = class;
         self.size[self.last] = u32::try_from(bytes.div_ceil(8)).unwrap_or(u32::MAX);
-        self.start[self.last] = if words == 0 { self.words.len() } else { self.used } as u32;
+        self.start[self.last] = self.used as u32;
         true
     }
 
@@ -416,6 +471,22 @@ impl Linker<'_, '_> {
     fn push(&mut self, word: u32) {
         self.words[self.used] = word;
         self.used += 1;
+    }
+
+    #[inline]
+    fn push_place(&mut self, at: u64) {
+        while (self.wraps.len() as u64) < at >> 32 {
+            self.wraps.push(self.used as u32);
+        }
+        self.push(at as u32);
+    }
+
+    fn note_buffer(&mut self, id: u64, thread: u32, frame: usize, method: u32) {
+        let is_wanted =
+            self.buffers.binary_search(&id).is_ok() || self.classes.declaring(method).starts_with(IO_PACKAGE);
+        if is_wanted && self.buffer_locals.len() < MAX_BUFFER_LOCALS {
+            self.buffer_locals.push(Local { object: self.index.find(id), thread, frame, method });
+        }
     }
 
     fn array_bytes(&self, count: u32, element_bytes: u64) -> u64 {
@@ -457,6 +528,7 @@ impl Visitor for Linker<'_, '_> {
                 // calls.
                 match usize::try_from(frame).ok().filter(|frame| *frame < stack.len()) {
                     Some(frame) => {
+                        self.note_buffer(id, thread, frame, stack[frame]);
                         // JIT-compiled code drops a local variable after its last use, so attribute the object to a calling
                         // method that is known to allocate it, if there is one.
                         let mut callers = stack[frame..].iter().take(MAX_CALLERS);
@@ -485,7 +557,7 @@ impl Visitor for Linker<'_, '_> {
         let class = classes.census.class_by_id.get(class).unwrap_or(0);
         let layout = &classes.layouts[class as usize];
         let slots = classes.slots(layout);
-        let words = slots.len() + layout.extra.words();
+        let words = slots.len() + layout.extra.words() + 1;
         if layout.is_array || fields.len() < layout.dumped_bytes as usize {
             return;
         }
@@ -511,11 +583,8 @@ impl Visitor for Linker<'_, '_> {
             }
             Extra::Coder(offset) => self.push(fields[offset as usize].into()),
             Extra::StackWords(_) => self.push(stack_words),
-            Extra::Place => {
-                self.push((at >> 32) as u32);
-                self.push(at as u32);
-            }
         }
+        self.push_place(at);
     }
 
     fn object_array(&mut self, _at: u64, id: u64, class: u64, count: u32) -> Reading {
@@ -540,10 +609,8 @@ impl Visitor for Linker<'_, '_> {
     }
 
     fn primitive_array(&mut self, at: u64, id: u64, kind: FieldType, count: u32) -> Reading {
-        let (bytes, is_text) = (self.array_bytes(count, kind.size_bytes(0) as u64), may_be_text(kind, count));
-        if self.begin(id, kind as u32, bytes, if is_text { 2 } else { 0 }) && is_text {
-            self.push((at >> 32) as u32);
-            self.push(at as u32);
+        if self.begin(id, kind as u32, self.array_bytes(count, kind.size_bytes(0) as u64), 1) {
+            self.push_place(at);
         }
         Reading::Skip
     }

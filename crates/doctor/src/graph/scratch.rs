@@ -3,19 +3,13 @@
 //! Mapping a file and viewing its bytes as numbers are the only reasons for the `unsafe` code here.
 #![allow(unsafe_code)]
 
-use std::fs::File;
 use std::io::{self, Read};
-use std::path::Path;
 
 use memmap2::MmapMut;
-use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
+use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
-use rustix::process::{Resource, getrlimit};
 
-use crate::format::human;
-
-/// Disk space that is left to others: the doctor may run beside a broker.
-const SPARE_BYTES: u64 = 16 << 20;
+use crate::temporary;
 
 /// Zeroed memory that the kernel can write to disk, so it does not count as anonymous memory.
 pub(super) struct Scratch(MmapMut);
@@ -23,17 +17,9 @@ pub(super) struct Scratch(MmapMut);
 impl Scratch {
     /// Creates a temporary file and maps it into memory. It reserves all disk blocks at once, because a full disk would
     /// otherwise end the process with SIGBUS.
-    pub(super) fn new(directory: &Path, bytes: u64) -> io::Result<Self> {
-        // Check the file size limit (`ulimit -f`) first, because exceeding it raises a signal instead of returning an error.
-        if let Some(limit) = getrlimit(Resource::Fsize).current.filter(|limit| *limit < bytes) {
-            return Err(io::Error::other(format!("ulimit -f allows only {}", human(limit))));
-        }
-        let mut file: File = tempfile::tempfile_in(directory)?;
-        let disk = fstatvfs(&file)?;
-        let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-        if disk.f_blocks > 0 && free < bytes.saturating_add(SPARE_BYTES) {
-            return Err(io::Error::other(format!("only {} is free", human(free))));
-        }
+    pub(super) fn new(bytes: u64) -> io::Result<Self> {
+        let mut file = temporary::file()?;
+        temporary::check_space(&file, bytes)?;
         match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
             Err(Errno::OPNOTSUPP) => io::copy(&mut io::repeat(0).take(bytes), &mut file).map(drop)?,
             other => other?,

@@ -81,6 +81,20 @@ const TAGS: [(&str, SourceKind); 9] = [
 /// The class that names the metrics of a broker's own registry. It has its tags in the name of its MBean.
 const YAMMER_NAME: &str = "com.yammer.metrics.core.MetricName";
 
+/// Whether a field of one of Kafka's classes, or else a metric's tag, has a known kind of id. An application's
+/// users and addresses may be personal data.
+pub(super) fn is_id(name: &str, is_tag: bool) -> bool {
+    let letters = |name: &str| name.replace(['.', '_', '-'], "").to_lowercase();
+    match is_tag {
+        true => TAGS.iter().any(|(tag, kind)| {
+            letters(tag) == letters(name) && !matches!(kind, SourceKind::Address | SourceKind::User)
+        }),
+        false => NAMED.iter().any(|(class, fields, kind)| {
+            class.is_empty() && *fields == [name] && *kind != SourceKind::Address
+        }),
+    }
+}
+
 /// For each class, its row in [`NAMED`].
 pub(super) struct Named(Vec<Option<u8>>);
 

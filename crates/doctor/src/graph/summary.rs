@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::io;
 
-use super::census::{ORPHANS, THREADS};
+use super::census::{LabelKind, ORPHANS, THREADS};
 use super::choice::{Choice, Key};
 use super::configuration::{Configuration, has_default_direct_limit};
 use super::failure::{self, FailedThread};
@@ -16,7 +16,8 @@ use super::objects::Graph;
 use super::sources::{Behind, Named};
 use super::tree::Tree;
 use super::{
-    Holder, Holders, SourceKind, clients, icicle, measure, merge, operation, short, sources, workers,
+    Entries, Holder, Holders, SourceKind, clients, entries, icicle, measure, merge, operation, short,
+    sources, workers,
 };
 use crate::catalog::condition::Input;
 use crate::catalog::{CAUSES, Cause, Process, counted_as, is_jvm_table, is_kafka};
@@ -99,6 +100,13 @@ fn has_one_large_client(graph: &Graph<'_>, groups: &Groups) -> bool {
     })
 }
 
+/// The class and the number of a holder's entries, if what was `counted` is only the nodes of its collection.
+fn without_nodes(counted: (String, u64), compared: Option<&Entries>) -> (String, u64) {
+    compared
+        .filter(|it| it.node_class.as_ref() == Some(&counted.0))
+        .map_or(counted, |it| (it.class.clone(), it.count))
+}
+
 fn known(key: Key) -> Option<&'static Cause> {
     if let Key::Known(row) = key { Some(&CAUSES[usize::from(row)]) } else { None }
 }
@@ -123,12 +131,13 @@ impl Scene<'_> {
         let has_groups: Vec<_> =
             choice.holders.iter().map(|(key, _)| known(*key).is_some_and(|row| row.id == "groups")).collect();
         let sources = sources::of(origin, graph, tree, choice, named, &has_groups)?;
+        let mut compared = entries::of(origin, graph, tree, choice)?;
         let top = |index| choice.tops(groups, index).max_by_key(|group| groups.0[*group as usize].bytes);
         let measured = (0..).zip(sources).zip(measure::contents(graph, tree, groups, choice));
         let (tops, measured): (Vec<_>, Vec<_>) = measured.filter_map(|it| Some((top(it.0.0)?, it))).unzip();
         let all = measured.into_iter().zip(&tops).zip(levels::of(graph, tree, groups, choice, &tops));
         all.map(|((((index, sources), contents), top), levels)| {
-            self.holder(index, *top, sources, contents, levels)
+            self.holder(index, *top, sources, (contents, compared[usize::from(index)].take()), levels)
         })
         .collect()
     }
@@ -139,7 +148,7 @@ impl Scene<'_> {
         index: u8,
         top: u32,
         (sources, metric_group): Behind,
-        contents: Contents,
+        (contents, compared): (Contents, Option<Entries>),
         levels: Levels,
     ) -> io::Result<Holder> {
         let Self { origin, graph, tree, groups, choice, named, lifecycles, instances, process } = *self;
@@ -193,7 +202,9 @@ impl Scene<'_> {
             entries: known(key)
                 .and_then(|row| instances.get(row.counts).cloned())
                 .or(descent.as_ref().map(|inner| (inner.class.clone(), inner.count)))
-                .or(contents.entries),
+                .or(contents.entries)
+                .map(|counted| without_nodes(counted, compared.as_ref())),
+            compared,
             looked_for: contents.looked_for,
             clients: lifecycles.below(groups, choice, index),
             on_stack,
@@ -204,9 +215,7 @@ impl Scene<'_> {
             per_thread_bytes: thread
                 .filter(|_| bytes >= tree.live_bytes / 20 && measure::is_one_per_root(tree, groups, top))
                 .map(|_| group.largest.0),
-            was_growing: failure::enlarged(graph)
-                .iter()
-                .any(|object| is_inside(*object) && tree.below[*object as usize] >= bytes / 16),
+            was_growing: self.was_growing(index, top),
             sources,
             process,
             owners: owners.iter().filter_map(|class| instances.get(*class)).map(|(_, count)| count).sum(),
@@ -217,6 +226,28 @@ impl Scene<'_> {
             holder.clients = lifecycles.around(graph, groups, choice, index, ids);
         }
         Ok(holder)
+    }
+
+    /// Whether the failed thread was enlarging one of the holder's collections or buffers. Compiled code drops its variables, so
+    /// the class of the allocating method is enough if the holder has most of the heap.
+    fn was_growing(&self, index: u8, top: u32) -> bool {
+        let Self { graph, tree, groups, choice, .. } = *self;
+        let (classes, group, bytes) =
+            (graph.classes, &groups.0[top as usize], choice.holders[usize::from(index)].1);
+        let is_part = |object: &u32| {
+            choice.holder_of[tree.mark[*object as usize] as usize] == Some(index)
+                && tree.below[*object as usize] >= bytes / 16
+        };
+        let (value, field) = (group.largest.1, classes.census.labels[group.label as usize]);
+        // Only its owner can replace an array with a larger one.
+        let is_array =
+            classes.name(graph.class(value)).ends_with("[]") && matches!(field.kind, LabelKind::Field(_));
+        let owner = if is_array { field.class } else { graph.class(value) };
+        let is_own = |method: &u32| {
+            classes.lineage(owner).any(|class| class == classes.census.labels[*method as usize].class)
+        };
+        failure::enlarged(graph).iter().any(is_part)
+            || (group.largest.0 > tree.live_bytes / 2 && failure::allocating(graph).iter().any(is_own))
     }
 
     /// The stack that has the GC root `root`, or else that of the failed thread.

@@ -87,7 +87,6 @@ impl<'a> Tree<'a> {
         if lacks_roots {
             tree.adopt_orphans(graph, progress);
         }
-        tree.sum(graph);
         tree
     }
 
@@ -171,7 +170,8 @@ impl<'a> Tree<'a> {
         }
     }
 
-    fn sum(&mut self, graph: &Graph<'_>) {
+    /// Fills [`Self::below`] and the totals.
+    pub(super) fn sum(&mut self, graph: &Graph<'_>) {
         for (object, below) in (0..).zip(self.below.iter_mut()) {
             *below = graph.bytes(object);
             if self.parent[object as usize] == 0 {

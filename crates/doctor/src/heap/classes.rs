@@ -1,4 +1,4 @@
-//! The classes of a dump: the kind of each, the offsets of its references, and field lookup.
+//! The classes of a dump: the kind of each, and field lookup.
 //!
 //! Fields are found by declaring class, name and type; no offset and no order is taken for granted, since JDKs differ in both.
 
@@ -7,7 +7,6 @@ use std::collections::HashMap;
 use crate::hprof::{ClassDump, FieldType, Visitor, number};
 
 use super::ids::IdMap;
-use super::pass::PartVisitor;
 
 /// Most superclasses that are followed; a deeper chain is treated as a cycle.
 const MAX_DEPTH: usize = 200;
@@ -19,8 +18,6 @@ const MAX_FIELDS: usize = 1 << 20;
 const MAX_STATICS: usize = 1 << 18;
 /// The maximum total number of fields in all class layouts. An inherited field counts once for each class that has it.
 const MAX_LAYOUT_FIELDS: usize = 1 << 24;
-/// The maximum total number of reference fields in all class layouts.
-const MAX_REFERENCES: usize = 1 << 22;
 /// Most bytes of symbols that are kept, including their bookkeeping.
 const MAX_SYMBOL_BYTES: usize = 4 << 20;
 
@@ -51,9 +48,6 @@ pub(crate) enum Kind {
     ResourceCleanup,
     /// A counter object that a static field refers to.
     Counter,
-    String,
-    File,
-    Path,
 }
 
 /// The class and field names that the native memory analysis needs. Symbols with other names are not kept.
@@ -66,19 +60,13 @@ const SYMBOLS: &[&str] = &[
     "java/lang/ThreadLocal$ThreadLocalMap$Entry",
     "[Ljava/lang/ThreadLocal$ThreadLocalMap$Entry;",
     "sun/nio/ch/Util$BufferCache",
-    "sun/nio/ch/IOVecWrapper",
-    "shadow",
     "[Ljava/nio/ByteBuffer;",
     "java/nio/Buffer",
     "java/nio/MappedByteBuffer",
     "jdk/internal/ref/Cleaner",
     "sun/misc/Cleaner",
-    "java/lang/ref/Reference",
-    "java/lang/ref/SoftReference",
     "java/util/concurrent/atomic/AtomicLong",
     "java/lang/String",
-    "java/io/File",
-    "sun/nio/fs/UnixPath",
     "java/nio/Bits",
     "sun/nio/ch/Util",
     "jdk/internal/misc/VM",
@@ -92,7 +80,6 @@ const SYMBOLS: &[&str] = &[
     "table",
     "value",
     "coder",
-    "offset",
     "count",
     "buffers",
     "cleaner",
@@ -106,11 +93,8 @@ const SYMBOLS: &[&str] = &[
     "position",
     "thunk",
     "next",
-    "referent",
     "size",
     "cap",
-    "path",
-    "file",
     "first",
     "MAX_MEMORY",
     "maxMemory",
@@ -164,17 +148,7 @@ pub(crate) struct Class {
     pub(crate) super_id: u64,
     /// The symbol of the field's name.
     pub(crate) name: u64,
-    /// The serial number by which stack frames refer to the class.
-    pub(crate) serial: u32,
     fields: (usize, usize),
-}
-
-/// The per-class data that a pass over the dump looks up for each object.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Layout {
-    pub(crate) kind: Kind,
-    from: u32,
-    count: u32,
 }
 
 /// The classes of a dump, with their fields and layouts.
@@ -182,16 +156,13 @@ pub(crate) struct Layout {
 pub(crate) struct Classes {
     id_bytes: usize,
     pub(crate) list: Vec<Class>,
-    layouts: Vec<Layout>,
-    references: Vec<u32>,
+    kinds: Vec<Kind>,
     by_id: IdMap,
     fields: Vec<(u64, FieldType)>,
-    names: HashMap<u64, (u32, u64)>,
+    names: HashMap<u64, u64>,
     pub(crate) symbols: HashMap<u64, String>,
     symbol_bytes: usize,
     pub(crate) statics: Vec<Static>,
-    /// The offset in the dump of the last symbol or stack frame record.
-    pub(crate) symbols_end: u64,
     /// Whether the heap dump has more classes, fields or symbols than the analysis can keep.
     pub(crate) overflow: bool,
     /// Whether the pass that reads the classes stops at the dump's first object.
@@ -207,15 +178,13 @@ impl Classes {
         Self {
             id_bytes,
             list: Vec::new(),
-            layouts: Vec::new(),
-            references: Vec::new(),
+            kinds: Vec::new(),
             by_id: IdMap::default(),
             fields: Vec::new(),
             names: HashMap::new(),
             symbols: HashMap::new(),
             symbol_bytes: 0,
             statics: Vec::new(),
-            symbols_end: 0,
             overflow: false,
             stop_at_objects,
             done: false,
@@ -223,47 +192,17 @@ impl Classes {
         }
     }
 
-    /// Computes each class's field layout. Call it once all classes are known.
+    /// Finds each class's kind. Call it once all classes are known.
     pub(crate) fn resolve(&mut self) {
         for class in &mut self.list {
-            (class.serial, class.name) = self.names.get(&class.id).copied().unwrap_or((0, 0));
+            class.name = self.names.get(&class.id).copied().unwrap_or(0);
         }
-        let mut layouts = Vec::with_capacity(self.list.len());
-        let mut references = Vec::new();
-        let mut left = MAX_LAYOUT_FIELDS;
+        let mut fields = 0;
         for index in 0..self.list.len() {
-            let fields = self.chain(index).map(|class| self.own_fields(class).len() + 1).sum();
-            match left.checked_sub(fields).filter(|_| references.len() + fields <= MAX_REFERENCES) {
-                Some(less) => left = less,
-                None => {
-                    self.overflow = true;
-                    layouts.push(Layout { kind: Kind::Other, from: 0, count: 0 });
-                    continue;
-                }
-            }
-            let kind = self.kind_of(index);
-            let from = references.len();
-            // References from direct buffers, deallocators, unmappers and cleaners are not followed. A buffer's references
-            // are interpreted separately, and the others hold no application memory.
-            let followed = !matches!(kind, Kind::Direct | Kind::Deallocator | Kind::Unmapper | Kind::Cleaner);
-            let mut offset = 0;
-            // A soft reference keeps its object until memory is short; other `Reference` types do not.
-            let mut keeps = false;
-            for class in self.chain(index) {
-                let class_name = self.known_name(class);
-                keeps |= class_name == "java/lang/ref/SoftReference";
-                let of_collector = class_name == "java/lang/ref/Reference";
-                for (name, field) in self.own_fields(class) {
-                    let held = || !of_collector || keeps && self.symbol(*name) == "referent";
-                    if *field == FieldType::Object && followed && held() {
-                        references.push(offset as u32);
-                    }
-                    offset += field.size_bytes(self.id_bytes);
-                }
-            }
-            layouts.push(Layout { kind, from: from as u32, count: (references.len() - from) as u32 });
+            fields += self.chain(index).map(|class| self.own_fields(class).len() + 1).sum::<usize>();
+            self.overflow |= fields > MAX_LAYOUT_FIELDS;
+            self.kinds.push(if fields > MAX_LAYOUT_FIELDS { Kind::Other } else { self.kind_of(index) });
         }
-        (self.layouts, self.references) = (layouts, references);
         let wanted = |class: &Class| {
             let name = self.symbol(class.name);
             matches!(
@@ -294,9 +233,6 @@ impl Classes {
             "[Ljava/nio/ByteBuffer;" => Kind::BufferArray,
             "jdk/internal/ref/Cleaner" | "sun/misc/Cleaner" => Kind::Cleaner,
             "java/util/concurrent/atomic/AtomicLong" => Kind::Counter,
-            "java/lang/String" => Kind::String,
-            "java/io/File" => Kind::File,
-            "sun/nio/fs/UnixPath" => Kind::Path,
             name if name.starts_with("java/nio/Direct") && name.ends_with("$Deallocator") => {
                 Kind::Deallocator
             }
@@ -354,44 +290,11 @@ impl Classes {
         self.by_id.get(id).map(|index| index as usize)
     }
 
+    /// The index and the kind of the class with this id.
     #[inline(always)]
-    pub(crate) fn layout(&self, id: u64) -> Option<(usize, Layout)> {
+    pub(crate) fn kind(&self, id: u64) -> Option<(usize, Kind)> {
         let index = self.index(id)?;
-        self.layouts.get(index).map(|layout| (index, *layout))
-    }
-
-    /// The role in the native memory analysis of the objects of the class at this index.
-    pub(crate) fn kind(&self, index: usize) -> Kind {
-        self.layouts.get(index).map_or(Kind::Other, |layout| layout.kind)
-    }
-
-    /// The byte offsets of the reference fields in a Java object with this layout.
-    #[inline(always)]
-    pub(crate) fn references(&self, layout: Layout) -> &[u32] {
-        self.references.get(layout.from as usize..(layout.from + layout.count) as usize).unwrap_or_default()
-    }
-
-    /// Returns the ids of the objects that an instance refers to, with 0 for null. `fields` are the instance's bytes, and
-    /// `layout` is that of its class.
-    #[inline(always)]
-    pub(crate) fn targets<'a>(&'a self, layout: Layout, fields: &'a [u8]) -> impl Iterator<Item = u64> + 'a {
-        self.references(layout).iter().map(move |offset| {
-            let offset = *offset as usize;
-            if self.id_bytes == 8 {
-                fields
-                    .get(offset..)
-                    .and_then(|rest| rest.first_chunk::<8>())
-                    .map_or(0, |id| u64::from_be_bytes(*id))
-            } else {
-                number(fields.get(offset..offset + 4).unwrap_or_default())
-            }
-        })
-    }
-
-    /// Reads the object id at `offset` in an object's field data, `bytes`. Returns `None` if the reference is null or out of
-    /// range.
-    pub(crate) fn reference_at(&self, bytes: &[u8], offset: usize) -> Option<u64> {
-        bytes.get(offset..offset + self.id_bytes).map(number).filter(|id| *id != 0)
+        Some((index, *self.kinds.get(index)?))
     }
 
     /// Offset and type of a field. A `declared_by` that ends with `*` is the beginning of the class's name.
@@ -430,27 +333,6 @@ impl Classes {
         })
     }
 
-    /// Finds the field at `offset` in instances of the class `index`. Returns the class that declares it and the symbol id
-    /// of its name.
-    pub(crate) fn field_at(&self, index: usize, offset: usize) -> Option<(usize, u64)> {
-        let mut at = 0;
-        for class in self.chain(index) {
-            for (field, kind) in self.own_fields(class) {
-                if at == offset {
-                    return Some((class, *field));
-                }
-                at += kind.size_bytes(self.id_bytes);
-            }
-        }
-        None
-    }
-
-    /// Whether the field at `offset` in an instance of the class is the field `name` of the class `declared_by`.
-    pub(crate) fn is_field(&self, index: usize, offset: usize, declared_by: &str, name: &str) -> bool {
-        self.field_at(index, offset)
-            .is_some_and(|(class, field)| self.known_name(class) == declared_by && self.symbol(field) == name)
-    }
-
     /// Returns the class name, field name, type and value of each static field that was kept from the dump.
     pub(crate) fn named_statics(&self) -> impl Iterator<Item = (&str, &str, FieldType, u64)> {
         self.statics.iter().filter_map(|entry| {
@@ -480,7 +362,6 @@ impl Classes {
 
 impl Visitor for Classes {
     fn utf8(&mut self, id: u64, bytes: &[u8]) {
-        self.symbols_end = self.place.at;
         // The profiling agent of JDK 8 and before writes names of classes with dots.
         if bytes.contains(&b'.') {
             let slashed: Vec<u8> =
@@ -491,20 +372,12 @@ impl Visitor for Classes {
         }
     }
 
-    fn load_class(&mut self, serial: u32, class: u64, name: u64) {
+    fn load_class(&mut self, _serial: u32, class: u64, name: u64) {
         if self.names.len() < MAX_CLASSES {
-            self.names.insert(class, (serial, name));
+            self.names.insert(class, name);
         } else {
             self.overflow = true;
         }
-    }
-
-    fn frame(&mut self, _frame: u64, _method: u64, _class_serial: u32) {
-        self.symbols_end = self.place.at;
-    }
-
-    fn trace(&mut self, _serial: u32, _thread: u32, _frames: &[u8]) {
-        self.symbols_end = self.place.at;
     }
 
     fn class(&mut self, _at: u64, dump: ClassDump<'_>) {
@@ -520,7 +393,7 @@ impl Visitor for Classes {
         }
         let fields = (from, self.fields.len());
         self.by_id.insert(dump.id, self.list.len() as u32);
-        self.list.push(Class { id: dump.id, super_id: dump.super_id, name: 0, serial: 0, fields });
+        self.list.push(Class { id: dump.id, super_id: dump.super_id, name: 0, fields });
         for (name, kind, value) in dump.statics() {
             // A dump's symbols precede its classes, so a static field can be kept or dropped by its name here. The static
             // fields of irrelevant classes are dropped later, once all classes are known.
@@ -557,5 +430,3 @@ impl Visitor for Classes {
         self.done
     }
 }
-
-impl PartVisitor for Classes {}

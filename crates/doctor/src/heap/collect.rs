@@ -1,16 +1,14 @@
-//! The first pass over a dump's objects. It keeps the raw bytes of those that the native memory analysis needs, and builds
-//! the chunk index.
+//! The first pass over a dump's objects. It keeps the raw bytes of those that the native memory analysis needs.
 //!
 //! Invariant: what is kept grows with the objects of interest, not with the dump, and is bounded by a limit.
 
-use crate::hprof::{ClassDump, FieldType, Place, Reading, Root, Visitor, number};
+use std::collections::HashSet;
 
-use super::chunks::Chunks;
+use crate::hprof::{ClassDump, FieldType, Reading, Root, Visitor, number};
+
 use super::classes::{Classes, Kind};
-use super::ids::IdSet;
-use super::pass::PartVisitor;
 
-/// The most thread roots that are kept to match threads with their stacks.
+/// The most thread roots that are kept.
 const MAX_THREAD_ROOTS: usize = 1 << 18;
 
 /// A heap object that was kept for the native memory analysis.
@@ -67,31 +65,26 @@ const MAX_ARENA: usize = u32::MAX as usize;
 /// The visitor of the first object pass, which keeps the objects that the account needs.
 pub(crate) struct Collector<'a> {
     classes: &'a Classes,
-    counters: &'a IdSet,
+    counters: &'a HashSet<u64>,
     id_bytes: usize,
     limit_bytes: usize,
     objects: Vec<Object>,
     arena: Vec<u8>,
-    pub(crate) chunks: Chunks,
-    pub(crate) thread_roots: Vec<(u64, u32, u32)>,
+    pub(crate) thread_roots: Vec<u64>,
     pub(crate) virtual_threads: VirtualThreads,
     pub(crate) object_count: u64,
     pub(crate) roots: u64,
     /// Whether this pass over the heap dump saw a class that the earlier search for classes had not found.
     pub(crate) late_classes: bool,
-    pub(crate) symbols_end: u64,
     /// Whether the memory limit for kept objects was reached.
     pub(crate) overflow: bool,
-    keep_elements: bool,
-    place: Place,
 }
 
 impl<'a> Collector<'a> {
     pub(crate) fn new(
         classes: &'a Classes,
-        counters: &'a IdSet,
+        counters: &'a HashSet<u64>,
         id_bytes: usize,
-        chunk_bytes: u64,
         limit_bytes: usize,
     ) -> Self {
         Self {
@@ -101,16 +94,12 @@ impl<'a> Collector<'a> {
             limit_bytes: limit_bytes.min(MAX_ARENA),
             objects: Vec::new(),
             arena: Vec::new(),
-            chunks: Chunks::new(chunk_bytes),
             thread_roots: Vec::new(),
             virtual_threads: VirtualThreads::default(),
             object_count: 0,
             roots: 0,
             late_classes: false,
-            symbols_end: 0,
             overflow: false,
-            keep_elements: false,
-            place: Place { at: 0, record_end: 0 },
         }
     }
 
@@ -135,48 +124,26 @@ impl<'a> Collector<'a> {
 }
 
 impl Visitor for Collector<'_> {
-    fn utf8(&mut self, _id: u64, _bytes: &[u8]) {
-        self.symbols_end = self.place.at;
-    }
-
-    fn frame(&mut self, _frame: u64, _method: u64, _class_serial: u32) {
-        self.symbols_end = self.place.at;
-    }
-
     fn root(&mut self, _at: u64, id: u64, root: Root) {
         self.roots += 1;
-        self.chunks.points_at(id);
-        if let Root::Thread { thread, trace } = root
-            && self.thread_roots.len() < MAX_THREAD_ROOTS
-        {
-            self.thread_roots.push((id, thread, trace));
+        if matches!(root, Root::Thread { .. }) && self.thread_roots.len() < MAX_THREAD_ROOTS {
+            self.thread_roots.push(id);
         }
     }
 
     fn class(&mut self, _at: u64, class: ClassDump<'_>) {
         self.late_classes |= self.classes.index(class.id).is_none() && !self.classes.overflow;
-        for (_, kind, value) in class.statics() {
-            if kind == FieldType::Object && value != 0 {
-                self.chunks.points_at(value);
-            }
-        }
     }
 
     #[inline(always)]
     fn instance(&mut self, at: u64, id: u64, class: u64, fields: &[u8]) {
         self.object_count += 1;
-        self.chunks.object(id);
         let classes = self.classes;
-        let Some((index, layout)) = classes.layout(class) else { return };
-        for id in classes.targets(layout, fields) {
-            if id != 0 {
-                self.chunks.points_at(id);
-            }
-        }
-        match layout.kind {
-            Kind::Other | Kind::String | Kind::File | Kind::Path => {}
+        let Some((index, kind)) = classes.kind(class) else { return };
+        match kind {
+            Kind::Other => {}
             Kind::VirtualThread => self.virtual_threads.see(classes, index, id, fields),
-            Kind::Counter if !self.counters.contains(id) => {}
+            Kind::Counter if !self.counters.contains(&id) => {}
             kind => {
                 self.keep(at, id, index, kind, fields);
             }
@@ -186,52 +153,34 @@ impl Visitor for Collector<'_> {
     #[inline(always)]
     fn object_array(&mut self, at: u64, id: u64, class: u64, _count: u32) -> Reading {
         self.object_count += 1;
-        self.chunks.object(id);
-        self.keep_elements = false;
-        if let Some((index, layout)) = self.classes.layout(class)
-            && matches!(layout.kind, Kind::ThreadLocalTable | Kind::BufferArray)
-        {
-            self.keep_elements = self.keep(at, id, index, layout.kind, &[]);
+        let kind = self
+            .classes
+            .kind(class)
+            .filter(|(_, kind)| matches!(kind, Kind::ThreadLocalTable | Kind::BufferArray));
+        if kind.is_some_and(|(index, kind)| self.keep(at, id, index, kind, &[])) {
+            Reading::Show
+        } else {
+            Reading::Skip
         }
-        Reading::Show
     }
 
     fn elements(&mut self, _first: u64, ids: &[u8]) {
-        for bytes in ids.chunks_exact(self.id_bytes) {
-            let id = number(bytes);
-            if id == 0 {
-                continue;
+        for id in ids.chunks_exact(self.id_bytes).map(number).filter(|id| *id != 0) {
+            if self.arena.len() + 8 > self.limit_bytes {
+                self.overflow = true;
+                return;
             }
-            self.chunks.points_at(id);
-            if self.keep_elements {
-                if self.arena.len() + 8 > self.limit_bytes {
-                    (self.overflow, self.keep_elements) = (true, false);
-                    continue;
-                }
-                self.arena.extend_from_slice(&id.to_be_bytes());
-                if let Some(last) = self.objects.last_mut() {
-                    last.bytes += 8;
-                }
+            self.arena.extend_from_slice(&id.to_be_bytes());
+            if let Some(last) = self.objects.last_mut() {
+                last.bytes += 8;
             }
         }
     }
 
     #[inline(always)]
-    fn primitive_array(&mut self, _at: u64, id: u64, _kind: FieldType, _count: u32) -> Reading {
+    fn primitive_array(&mut self, _at: u64, _id: u64, _kind: FieldType, _count: u32) -> Reading {
         self.object_count += 1;
-        self.chunks.object(id);
         Reading::Skip
-    }
-
-    fn boundary(&mut self, place: Place) {
-        self.place = place;
-        self.chunks.boundary(place, false);
-    }
-}
-
-impl PartVisitor for Collector<'_> {
-    fn part_ends(&mut self, place: Place) {
-        self.chunks.boundary(place, true);
     }
 }
 

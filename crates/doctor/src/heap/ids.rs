@@ -1,4 +1,4 @@
-//! Sets and maps of object ids, made for a lookup per object of a dump.
+//! A map of object ids, made for a lookup per object of a dump.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::OnceLock;
@@ -81,70 +81,15 @@ impl IdMap {
     }
 }
 
-/// A set of ids, with a bitmap filter that rejects nearly all other ids.
-#[derive(Debug, Default)]
-pub(crate) struct IdSet {
-    map: IdMap,
-    bits: Vec<u64>,
-    sorted: Vec<u64>,
-}
-
-impl IdSet {
-    const BITS: u32 = 16;
-
-    pub(crate) fn new(ids: impl IntoIterator<Item = u64>) -> Self {
-        let mut sorted: Vec<u64> = ids.into_iter().filter(|id| *id != 0).collect();
-        sorted.sort_unstable();
-        sorted.dedup();
-        let mut set = Self { map: IdMap::default(), bits: vec![0; 1 << (Self::BITS - 6)], sorted };
-        for (place, id) in set.sorted.iter().enumerate() {
-            set.map.insert(*id, place as u32);
-            let bit = spread(*id, set.map.multiplier) >> (64 - Self::BITS);
-            set.bits[(bit >> 6) as usize] |= 1 << (bit & 63);
-        }
-        set
-    }
-
-    #[inline(always)]
-    pub(crate) fn contains(&self, id: u64) -> bool {
-        let bit = spread(id, self.map.multiplier) >> (64 - Self::BITS);
-        self.bits.get((bit >> 6) as usize).is_some_and(|word| word >> (bit & 63) & 1 == 1)
-            && self.map.get(id).is_some()
-    }
-
-    /// The index of `id` among the set's sorted ids.
-    pub(crate) fn place(&self, id: u64) -> Option<usize> {
-        self.map.get(id).map(|place| place as usize)
-    }
-
-    /// The object ids in ascending order.
-    pub(crate) fn sorted(&self) -> &[u64] {
-        &self.sorted
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_found_and_others_are_not() {
+    fn a_map_has_what_was_inserted_and_never_null() {
         let mut map = IdMap::default();
-        let mut set = Vec::new();
-        for index in 1..5_000_u32 {
-            let id = u64::from(index) * 24 + 0x7_0000_0000;
-            map.insert(id, index);
-            set.push(id);
-        }
-        map.insert(0, 1);
-        let set = IdSet::new(set);
-        for index in 1..5_000_u32 {
-            let id = u64::from(index) * 24 + 0x7_0000_0000;
-            assert_eq!(map.get(id), Some(index));
-            assert!(set.contains(id) && !set.contains(id + 8));
-            assert_eq!(map.get(id + 8), None);
-        }
-        assert_eq!(map.get(0), None);
-        assert!(!set.contains(0) && !IdSet::new([]).contains(7) && !IdSet::default().contains(0));
+        (0..1_000).for_each(|number| map.insert(8 * u64::from(number), number));
+        assert!((1..1_000).all(|number| map.get(8 * u64::from(number)) == Some(number)));
+        assert_eq!([0, 4, 8_000].map(|id| map.get(id)), [None; 3]);
     }
 }

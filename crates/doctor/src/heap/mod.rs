@@ -1,32 +1,25 @@
 //! What a heap dump says of native memory: every allocation that a Java object knows of, and who holds it.
 //!
-//! [`Heap::read`] makes a few passes over the dump: the classes (up to the first object), all objects once, then as many as the
-//! paths from the buffers to their roots need, each over the relevant chunks only, and last the names at the front. Memory use
-//! grows with the objects of interest (threads, buffers, what holds them), not with the dump. Input is untrusted.
+//! [`Heap::read`] reads the classes (up to the first object), all objects once, and then the threads' names. It attributes the
+//! buffers that threads cache, and `graph` finds the holders of the others. Memory use grows with the threads and buffers, not
+//! with the dump. Input is untrusted.
 
 mod assemble;
-mod chunks;
 mod classes;
 mod collect;
-mod files;
-mod holders;
 pub(crate) mod ids;
-mod name;
-pub(crate) mod naming;
 mod natives;
 pub(crate) mod pass;
 mod read;
-mod search;
 mod segments;
-mod symbols;
 pub(crate) mod text;
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use crate::hprof::Problem;
 use crate::language::Text;
 
-pub(crate) use name::Name;
 pub(crate) use natives::{Pool, Statics};
 pub use pass::Progress;
 
@@ -35,16 +28,14 @@ pub use pass::Progress;
 pub struct Options {
     /// Number of reader threads; 0 means one per processor.
     pub threads: usize,
-    /// The maximum number of passes over the dump that follow references towards the GC roots.
-    pub max_levels: usize,
-    /// The most bytes of relevant objects (threads, buffers and their holders) that are kept. Beyond this, the result is
+    /// The most bytes of relevant objects (threads and buffers) that are kept. Beyond this, the result is
     /// marked as incomplete.
     pub limit_bytes: usize,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { threads: 0, max_levels: 12, limit_bytes: 256 << 20 }
+        Self { threads: 0, limit_bytes: 256 << 20 }
     }
 }
 
@@ -85,11 +76,13 @@ pub struct Condition {
     pub names_redacted: bool,
     /// Whether the dump's numbers were redacted: it has buffers, and all have a capacity and an address of 0.
     pub numbers_redacted: bool,
-    /// Whether the dump has more objects of interest, or more referrers, than the limits allow.
+    /// Whether the dump has more objects of interest than the limits allow.
     pub overflow: bool,
     /// Whether classes came after objects in the file, which costs an extra pass.
     pub late_classes: bool,
-    /// The number of passes that were made over the heap dump or parts of it, not counting the passes that only read names.
+    /// Why the holders of the buffers could not be searched for, if they could not.
+    pub(crate) no_graph: Option<Text>,
+    /// The number of passes over the dump or its object graph.
     pub(crate) passes: usize,
     /// The bytes of the heap dump that were read, summed over all passes.
     pub(crate) bytes_read: u64,
@@ -107,7 +100,7 @@ impl Condition {
 
     /// Whether a buffer for which no holder was found is certainly garbage.
     pub(crate) fn proves_garbage(&self) -> bool {
-        self.is_complete() && !self.stacks_missing
+        self.is_complete() && !self.stacks_missing && self.no_graph.is_none()
     }
 }
 
@@ -157,7 +150,7 @@ pub enum Held {
 pub struct Holder {
     /// The `class.field` of the nearest holder that is neither a collection nor part of the JDK. If there is no such holder,
     /// it is that of the nearest one.
-    pub owner: Name,
+    pub owner: Arc<str>,
     /// The steps from the root to the buffer. Empty except for each owner's largest buffer.
     pub path: Vec<String>,
     /// Whether the reference path to the buffer begins at a GC root.
@@ -172,7 +165,7 @@ pub struct Allocation {
     /// The id of the buffer, or of its cleaner if the buffer was already collected.
     pub id: u64,
     /// Class of the buffer.
-    pub class: Name,
+    pub class: Arc<str>,
     /// The allocation's size in bytes, as the JVM counts it.
     pub bytes: u64,
     /// The capacity of the allocated buffer, in bytes.
@@ -201,6 +194,15 @@ pub struct Unheld {
     pub count: u64,
     /// The total capacity of the unreachable direct buffers without a cleaner, in bytes.
     pub bytes: u64,
+}
+
+/// The objects whose place in the object graph decides who holds an allocation.
+#[derive(Debug, Default)]
+pub(crate) struct Handles {
+    /// The index of an allocation, with the id of its buffer, of each view, and of its arena's session.
+    pub(crate) of_allocations: Vec<(usize, u64)>,
+    /// The index of a platform thread, with its id or that of the virtual thread that it carries.
+    pub(crate) of_threads: Vec<(usize, u64)>,
 }
 
 /// The threads and native allocations found in a heap dump.
@@ -232,4 +234,17 @@ pub struct Heap {
     pub lost_views: u64,
     /// The values of the JDK's static fields for native memory.
     pub statics: Statics,
+}
+
+impl Heap {
+    /// Moves the unreachable buffers without a cleaner from the allocations to [`Self::unheld`].
+    pub(crate) fn set_aside_unheld(&mut self) {
+        let is_unheld = |it: &mut Allocation| {
+            it.held == Held::Garbage && it.books == Books::None && it.class.starts_with("java.nio.Direct")
+        };
+        for allocation in self.allocations.extract_if(.., is_unheld) {
+            self.unheld.count += 1;
+            self.unheld.bytes += allocation.bytes;
+        }
+    }
 }

@@ -40,9 +40,7 @@ pub(crate) struct Outcome {
     pub(crate) more_problems: u64,
     pub(crate) dump_seen: bool,
     pub(crate) end_seen: bool,
-    pub(crate) stretched: Option<(u64, u64)>,
     pub(crate) truncated: Option<u64>,
-    pub(crate) ended_at: u64,
 }
 
 impl Outcome {
@@ -54,13 +52,6 @@ impl Outcome {
     /// Whether the dump has all required records. The end record exists only from version 1.0.2 on.
     pub(crate) fn has_end(&self, header: &Header) -> bool {
         self.dump_seen && (header.version < 2 || self.end_seen)
-    }
-}
-
-/// A visitor of heap dump records that is also told where each separately read part of the dump ends.
-pub(crate) trait PartVisitor: Visitor + Send {
-    fn part_ends(&mut self, place: Place) {
-        let _ = place;
     }
 }
 
@@ -138,77 +129,77 @@ pub(crate) fn walk_whole(
     visitor: &mut impl Visitor,
 ) -> io::Result<()> {
     let at = header.size_bytes;
-    progress.begin(origin.size_bytes().unwrap_or(0));
+    progress.begin(origin.size_bytes);
     let mut counting = Counting { inner: visitor, last: at, progress, stop: &AtomicBool::new(false) };
-    Walk::new(origin, header, origin.reader()).run(Place { at, record_end: at }, u64::MAX, &mut counting)
+    Walk::new(origin, header).run(Place { at, record_end: at }, u64::MAX, &mut counting)
 }
 
-/// Reads `parts` of the dump with visitors that `make` creates, and returns those visitors.
-pub(crate) fn run<V: PartVisitor>(
-    origin: &Origin,
-    header: &Header,
-    parts: &[Part],
-    threads: usize,
-    progress: &Progress,
-    make: impl Fn() -> V + Sync,
-) -> io::Result<(Vec<V>, Outcome)> {
-    let next = AtomicUsize::new(0);
-    let stop = AtomicBool::new(false);
-    let failed = Mutex::new(None);
-    // A gzip dump that has not been read to its end yet is decompressed on a separate thread.
-    let first_reading = origin.is_gzip() && origin.size_bytes().is_none();
-    let threads = if origin.is_divisible() { threads.clamp(1, parts.len().max(1)) } else { 1 };
-    let work = || {
-        let mut visitor = make();
-        let mut outcome = Outcome::default();
-        let reader = if first_reading { origin.stream() } else { origin.reader() };
-        let mut walk = Walk::new(origin, header, reader);
-        while let Some(part) = parts.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let last = part.from.at;
-            let mut counting = Counting { inner: &mut visitor, last, progress, stop: &stop };
-            if let Err(error) = walk.run(part.from, part.end, &mut counting) {
-                stop.store(true, Ordering::Relaxed);
-                failed.lock().unwrap_or_else(std::sync::PoisonError::into_inner).get_or_insert(error);
-                break;
+pub(super) struct Pass<'a> {
+    pub(super) origin: &'a Origin,
+    pub(super) header: &'a Header,
+    pub(super) threads: usize,
+    pub(super) progress: &'a Progress,
+}
+
+impl Pass<'_> {
+    /// Reads `parts` of the dump with visitors that `make` creates, and returns those visitors.
+    pub(super) fn run<V: Visitor + Send>(
+        &self,
+        parts: &[Part],
+        make: impl Fn() -> V + Sync,
+    ) -> io::Result<(Vec<V>, Outcome)> {
+        let Self { origin, header, threads, progress } = *self;
+        progress.begin(origin.size_bytes);
+        let next = AtomicUsize::new(0);
+        let stop = AtomicBool::new(false);
+        let failed = Mutex::new(None);
+        let threads = threads.clamp(1, parts.len().max(1));
+        let work = || {
+            let mut visitor = make();
+            let mut outcome = Outcome::default();
+            let mut walk = Walk::new(origin, header);
+            while let Some(part) = parts.get(next.fetch_add(1, Ordering::Relaxed)) {
+                let last = part.from.at;
+                let mut counting = Counting { inner: &mut visitor, last, progress, stop: &stop };
+                if let Err(error) = walk.run(part.from, part.end, &mut counting) {
+                    stop.store(true, Ordering::Relaxed);
+                    failed.lock().unwrap_or_else(std::sync::PoisonError::into_inner).get_or_insert(error);
+                    break;
+                }
+                progress.add(walk.ended_at.saturating_sub(counting.last));
             }
-            progress.add(walk.ended_at.saturating_sub(counting.last));
-            visitor.part_ends(Place { at: walk.ended_at, record_end: walk.ended_at });
-            outcome.ended_at = outcome.ended_at.max(walk.ended_at);
+            outcome.problems = walk.problems;
+            outcome.more_problems = walk.more_problems;
+            outcome.dump_seen = walk.dump_seen;
+            outcome.end_seen = walk.end_seen;
+            outcome.truncated = walk.truncated;
+            (visitor, outcome)
+        };
+        let results: Vec<(V, Outcome)> = if threads == 1 {
+            vec![work()]
+        } else {
+            std::thread::scope(|scope| {
+                let handles: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
+                handles.into_iter().filter_map(|handle| handle.join().ok()).collect()
+            })
+        };
+        if results.len() < threads {
+            return Err(io::Error::other("a reader thread panicked"));
         }
-        outcome.problems = walk.problems;
-        outcome.more_problems = walk.more_problems;
-        outcome.dump_seen = walk.dump_seen;
-        outcome.end_seen = walk.end_seen;
-        outcome.stretched = walk.stretched;
-        outcome.truncated = walk.truncated;
-        (visitor, outcome)
-    };
-    let results: Vec<(V, Outcome)> = if threads == 1 {
-        vec![work()]
-    } else {
-        std::thread::scope(|scope| {
-            let handles: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
-            handles.into_iter().filter_map(|handle| handle.join().ok()).collect()
-        })
-    };
-    if results.len() < threads {
-        return Err(io::Error::other("a reader thread panicked"));
+        if let Some(error) = failed.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner) {
+            return Err(error);
+        }
+        let mut all = Outcome::default();
+        let mut visitors = Vec::new();
+        for (visitor, outcome) in results {
+            visitors.push(visitor);
+            all.problems.extend(outcome.problems);
+            all.more_problems += outcome.more_problems;
+            all.dump_seen |= outcome.dump_seen;
+            all.end_seen |= outcome.end_seen;
+            all.truncated = all.truncated.max(outcome.truncated);
+        }
+        all.problems.sort();
+        Ok((visitors, all))
     }
-    if let Some(error) = failed.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner) {
-        return Err(error);
-    }
-    let mut all = Outcome::default();
-    let mut visitors = Vec::new();
-    for (visitor, outcome) in results {
-        visitors.push(visitor);
-        all.problems.extend(outcome.problems);
-        all.more_problems += outcome.more_problems;
-        all.dump_seen |= outcome.dump_seen;
-        all.end_seen |= outcome.end_seen;
-        all.stretched = all.stretched.or(outcome.stretched);
-        all.truncated = all.truncated.max(outcome.truncated);
-        all.ended_at = all.ended_at.max(outcome.ended_at);
-    }
-    all.problems.sort();
-    Ok((visitors, all))
 }

@@ -1,94 +1,141 @@
-//! Reconstructs the text of Java objects in a heap dump: `String` in every JDK's layout, `File`, `Path` and char arrays.
+//! Reads the names of threads and of their classes, and decodes Java's strings and class names.
+//!
+//! It does not use the object graph, so that threads have their names even if there is no space for that.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
+use std::io;
 
-use crate::hprof::FieldType;
+use super::classes::Classes;
+use super::ids::IdMap;
+use super::natives::ThreadObject;
+use super::pass::Pass;
+use crate::hprof::{FieldType, Part, Reading, Visitor};
+use crate::secrets::readable_name;
 
-use super::classes::{Classes, Kind};
-use super::search::Found;
-use super::symbols::printable;
+/// The most bytes that are read of one name.
+const MAX_NAME_BYTES: usize = 512;
 
-/// The result of looking up a Java string among the objects that were read so far.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum TextLookup {
-    Known(String),
-    /// The string is incomplete until the object with this id has been read.
-    Ask(u64),
-    /// The dump does not contain the string.
-    Missing,
+/// Keeps the beginning of the wanted objects and symbols, by id.
+struct Lookup<'a> {
+    wanted: &'a IdMap,
+    symbols: &'a IdMap,
+    found: HashMap<u64, Found>,
+    names: HashMap<u64, String>,
+    array: u64,
 }
 
-/// The objects that make up Java strings: those read from the dump so far, and the ids that were requested.
-#[derive(Debug, Default)]
-pub(crate) struct Texts {
-    pub(crate) found: HashMap<u64, Found>,
-    pub(crate) asked: HashSet<u64>,
+enum Found {
+    /// The id of the class, and the fields.
+    Instance(u64, Vec<u8>),
+    Array(FieldType, Vec<u8>),
 }
 
-impl Texts {
-    fn ask(&self, id: u64) -> TextLookup {
-        if id == 0 || self.asked.contains(&id) { TextLookup::Missing } else { TextLookup::Ask(id) }
-    }
-
-    /// Returns the kind of the heap object with this id, or `None` if no such object was found in the dump.
-    pub(crate) fn kind(&self, classes: &Classes, id: u64) -> Option<Kind> {
-        match self.found.get(&id)? {
-            Found::Object(class, _) => {
-                classes.layout(classes.list.get(*class)?.id).map(|(_, layout)| layout.kind)
-            }
-            Found::Array(..) => Some(Kind::Other),
+impl Visitor for Lookup<'_> {
+    fn utf8(&mut self, id: u64, bytes: &[u8]) {
+        if self.symbols.get(id).is_some() {
+            self.names
+                .insert(id, printable(&String::from_utf8_lossy(&bytes[..bytes.len().min(MAX_NAME_BYTES)])));
         }
     }
 
-    /// Looks up the text that the Java object `id` holds, such as a string's characters or a file's path.
-    pub(crate) fn text(&self, classes: &Classes, id: u64) -> TextLookup {
-        self.text_within(classes, id, 3)
+    #[inline(always)]
+    fn instance(&mut self, _at: u64, id: u64, class: u64, fields: &[u8]) {
+        if self.wanted.get(id).is_some() {
+            self.found
+                .insert(id, Found::Instance(class, fields[..fields.len().min(MAX_NAME_BYTES)].to_vec()));
+        }
     }
 
-    fn text_within(&self, classes: &Classes, id: u64, depth: u32) -> TextLookup {
-        let Some(found) = self.found.get(&id) else { return self.ask(id) };
-        let (class, fields) = match found {
-            Found::Array(kind, bytes) => return TextLookup::Known(decode(*kind, bytes, None)),
-            Found::Object(class, fields) => (*class, fields),
+    #[inline(always)]
+    fn primitive_array(&mut self, _at: u64, id: u64, kind: FieldType, _count: u32) -> Reading {
+        if self.wanted.get(id).is_none() {
+            return Reading::Skip;
+        }
+        self.array = id;
+        self.found.insert(id, Found::Array(kind, Vec::new()));
+        Reading::Show
+    }
+
+    fn primitives(&mut self, bytes: &[u8]) {
+        if let Some(Found::Array(_, kept)) = self.found.get_mut(&self.array) {
+            kept.extend(bytes.iter().take(MAX_NAME_BYTES - kept.len()));
+        }
+    }
+}
+
+/// The name of each thread, unless the dump is redacted, and the name of its class. One pass reads the strings, and another
+/// their characters.
+pub(super) fn thread_names(
+    pass: &Pass<'_>,
+    parts: &[Part],
+    classes: &Classes,
+    threads: &[ThreadObject],
+) -> io::Result<Vec<(Option<String>, String)>> {
+    let symbol = |thread: &ThreadObject| classes.list[thread.class as usize].name;
+    let (mut wanted, mut symbols) = (IdMap::default(), IdMap::default());
+    for thread in threads {
+        wanted.insert(thread.name, 0);
+        symbols.insert(symbol(thread), 0);
+    }
+    let (mut found, mut names) = (HashMap::new(), HashMap::new());
+    let value = |found: &Found, name| match found {
+        Found::Instance(class, fields) => {
+            classes.value(classes.index(*class)?, fields, "java/lang/String", name)
+        }
+        Found::Array(..) => None,
+    };
+    for _ in 0..2 {
+        let make = || Lookup {
+            wanted: &wanted,
+            symbols: &symbols,
+            found: HashMap::new(),
+            names: HashMap::new(),
+            array: 0,
         };
-        if depth == 0 {
-            return TextLookup::Missing;
+        for lookup in pass.run(parts, make)?.0 {
+            found.extend(lookup.found);
+            names.extend(lookup.names);
         }
-        let value = |declared_by: &str, name: &str| classes.value(class, fields, declared_by, name);
-        match self.kind(classes, id) {
-            Some(Kind::String) => {
-                let Some(array) = value("java/lang/String", "value") else { return TextLookup::Missing };
-                let array = array.cast_unsigned();
-                let Some(Found::Array(kind, bytes)) = self.found.get(&array) else { return self.ask(array) };
-                let part = (value("java/lang/String", "offset"), value("java/lang/String", "count"));
-                // In JDK 6 and earlier, several strings could share one character array, so take only the part that `offset`
-                // and `count` select.
-                let bytes = match part {
-                    (Some(offset), Some(count)) => {
-                        let chars = |number: i64| usize::try_from(number).unwrap_or(0).saturating_mul(2);
-                        let rest = bytes.get(chars(offset)..).unwrap_or_default();
-                        rest.get(..chars(count)).unwrap_or(rest)
-                    }
-                    _ => bytes,
-                };
-                TextLookup::Known(decode(*kind, bytes, value("java/lang/String", "coder")))
-            }
-            Some(Kind::File) => match value("java/io/File", "path") {
-                Some(path) => self.text_within(classes, path.cast_unsigned(), depth - 1),
-                None => TextLookup::Missing,
-            },
-            Some(Kind::Path) => match value("sun/nio/fs/UnixPath", "path") {
-                Some(path) => match self.found.get(&path.cast_unsigned()) {
-                    Some(Found::Array(_, bytes)) => {
-                        TextLookup::Known(printable(&String::from_utf8_lossy(bytes)))
-                    }
-                    _ => self.ask(path.cast_unsigned()),
-                },
-                None => TextLookup::Missing,
-            },
-            _ => TextLookup::Missing,
-        }
+        wanted = IdMap::default();
+        found
+            .values()
+            .filter_map(|string| value(string, "value"))
+            .for_each(|id| wanted.insert(id.cast_unsigned(), 0));
     }
+    let name = |thread: &ThreadObject| {
+        let string = found.get(&thread.name)?;
+        // Up to JDK 8, a name may be an array itself.
+        match value(string, "value").map_or(Some(string), |array| found.get(&array.cast_unsigned()))? {
+            Found::Array(kind, bytes) => readable_name(&decode(*kind, bytes, value(string, "coder"))),
+            Found::Instance(..) => None,
+        }
+    };
+    let class = |thread| java_name(names.get(&symbol(thread)).map_or("?", String::as_str));
+    Ok(threads.iter().map(|thread| (name(thread), class(thread))).collect())
+}
+
+/// Replaces control characters, so that the text is safe for a terminal.
+pub(crate) fn printable(text: &str) -> String {
+    text.replace(char::is_control, "\u{fffd}")
+}
+
+/// Converts a JVM class name to source form: `[Ljava/lang/String;` becomes `java.lang.String[]`.
+pub(crate) fn java_name(symbol: &str) -> String {
+    let dimensions = symbol.bytes().take_while(|byte| *byte == b'[').count();
+    let element = symbol.get(dimensions..).unwrap_or_default();
+    let element = match (dimensions, element) {
+        (0, name) => name,
+        (_, "Z") => "boolean",
+        (_, "B") => "byte",
+        (_, "C") => "char",
+        (_, "S") => "short",
+        (_, "I") => "int",
+        (_, "J") => "long",
+        (_, "F") => "float",
+        (_, "D") => "double",
+        (_, name) => name.strip_prefix('L').and_then(|name| name.strip_suffix(';')).unwrap_or(name),
+    };
+    element.replace('/', ".") + &"[]".repeat(dimensions)
 }
 
 /// Decodes the array of a Java string. `coder` is a compact string's encoding: 0 for Latin-1, 1 for UTF-16 in the host's
@@ -110,6 +157,12 @@ pub(crate) fn decode(kind: FieldType, bytes: &[u8], coder: Option<i64>) -> Strin
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_of_classes_read_as_in_java() {
+        let names = ["java/lang/Thread", "[[Ljava/lang/String;", "[B", "["].map(java_name);
+        assert_eq!(names, ["java.lang.Thread", "java.lang.String[][]", "byte[]", "[]"]);
+    }
 
     #[test]
     fn texts_of_every_jdk_are_decoded_and_cannot_command_a_terminal() {

@@ -3,23 +3,17 @@
 //! [`Origin`] is the file, [`Walk`] goes over its records and shows them to a [`Visitor`]. Offsets are u64, no length is
 //! trusted before its bytes have been read, and arrays are passed in pieces. Input is untrusted.
 
-mod gzip;
-mod inflate;
-mod pipe;
 mod source;
 mod split;
 mod visitor;
 mod walk;
 mod window;
 
+pub(crate) use source::GZIP_MAGIC;
 pub use source::Origin;
-pub(crate) use split::Part;
-pub(crate) use split::split;
-pub(crate) use visitor::Root;
-pub(crate) use visitor::number;
-pub(crate) use visitor::{ClassDump, FieldType, Reading, Visitor};
-pub(crate) use walk::Walk;
-pub(crate) use walk::{Place, Problem};
+pub(crate) use split::{Part, split};
+pub(crate) use visitor::{ClassDump, FieldType, Reading, Root, Visitor, number};
+pub(crate) use walk::{Place, Problem, Walk};
 
 use crate::DoctorError;
 
@@ -47,10 +41,9 @@ pub struct Header {
 impl Header {
     /// Reads the header of an HPROF heap dump. Input is untrusted.
     pub fn read(origin: &Origin) -> Result<Self, DoctorError> {
-        let path = || origin.path().to_path_buf();
+        let path = || origin.path.to_path_buf();
         let mut head = [0; 64];
-        let count =
-            origin.reader().fill(0, &mut head).map_err(|error| DoctorError::io(origin.path(), error))?;
+        let count = origin.fill(0, &mut head).map_err(|error| DoctorError::io(&origin.path, error))?;
         let head = head.get(..count).unwrap_or_default();
         if !is_heap_dump(head) {
             let found = head.get(..head.len().min(24)).unwrap_or_default();

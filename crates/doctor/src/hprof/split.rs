@@ -24,15 +24,12 @@ pub(crate) fn split(
     part_bytes: u64,
 ) -> io::Result<Vec<Part>> {
     let mut parts = Vec::new();
-    let Some(size_bytes) = origin.size_bytes().filter(|_| !origin.is_gzip()) else {
-        return Ok(vec![Part { from, end: u64::MAX }]);
-    };
-    let mut reader = origin.reader();
+    let size_bytes = origin.size_bytes;
     let mut begin = from;
     let mut at = undivided.record_end.max(undivided.at).max(from.at);
     loop {
         let mut head = [0; 9];
-        let last = at >= size_bytes || reader.fill(at, &mut head)? < head.len();
+        let last = at >= size_bytes || origin.fill(at, &mut head)? < head.len();
         let length = number(&head[5..]);
         let next = at.saturating_add(9).saturating_add(length);
         // Old writers truncate lengths of 4 GiB or more to 32 bits, and killed writers leave 0. The walk resolves such records.

@@ -6,7 +6,7 @@
 use std::io;
 
 use super::Header;
-use super::source::{Origin, Reader};
+use super::source::Origin;
 use super::visitor::{ClassDump, FieldType, Reading, Root, Visitor, number};
 use super::window::{MAX_WINDOW, Window};
 use crate::language::{Text, text};
@@ -62,8 +62,7 @@ enum Step {
 pub(crate) struct Walk<'a> {
     window: Window<'a>,
     id_bytes: usize,
-    /// Bytes of the whole dump, if known.
-    size_bytes: Option<u64>,
+    size_bytes: u64,
     /// The problems found while reading the heap dump, in file order.
     pub problems: Vec<Problem>,
     /// The number of problems in the heap dump that were found but not stored in `problems`.
@@ -72,8 +71,6 @@ pub(crate) struct Walk<'a> {
     pub(crate) dump_seen: bool,
     /// Whether the record that ends a segmented dump was seen.
     pub(crate) end_seen: bool,
-    /// The start and end of a dump record that continued past its stated length.
-    pub(crate) stretched: Option<(u64, u64)>,
     /// The modulus by which writers truncate the lengths of large records: 4 GiB.
     wrap: u64,
     /// If the dump ends inside a record, the least number of bytes that are missing.
@@ -83,17 +80,16 @@ pub(crate) struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    /// Prepares a pass over the dump `origin`, whose bytes come from `reader`.
-    pub(crate) fn new(origin: &Origin, header: &Header, reader: Reader<'a>) -> Self {
+    /// Prepares a pass over the dump `origin`.
+    pub(crate) fn new(origin: &'a Origin, header: &Header) -> Self {
         Self {
-            window: Window::new(reader),
+            window: Window::new(origin),
             id_bytes: header.id_bytes,
-            size_bytes: origin.size_bytes(),
+            size_bytes: origin.size_bytes,
             problems: Vec::new(),
             more_problems: 0,
             dump_seen: false,
             end_seen: false,
-            stretched: None,
             wrap: 1 << 32,
             truncated: None,
             ended_at: 0,
@@ -124,7 +120,7 @@ impl<'a> Walk<'a> {
 
     fn walk<V: Visitor, const W: usize>(&mut self, from: Place, end: u64, visitor: &mut V) -> io::Result<()> {
         self.window.seek(from.at, end);
-        if from.record_end > from.at && !self.heap::<V, W>(from.record_end, end, false, visitor)? {
+        if from.record_end > from.at && !self.heap::<V, W>(from.record_end, end, visitor)? {
             return Ok(());
         }
         loop {
@@ -147,20 +143,15 @@ impl<'a> Walk<'a> {
             let length = number(head.get(5..9).unwrap_or_default());
             self.window.consume(RECORD_HEAD);
             let body_at = at + RECORD_HEAD as u64;
-            let left = self.size_bytes.map(|size| size.saturating_sub(body_at));
+            let left = self.size_bytes.saturating_sub(body_at);
             if tag == HEAP_DUMP || tag == HEAP_DUMP_SEGMENT {
                 self.dump_seen = true;
                 let length = self.dump_length(tag, length, left)?;
                 if !V::HEAP {
-                    if !self.pass(at, length, left)? {
+                    if !self.pass(at, length, left) {
                         return Ok(());
                     }
-                } else if !self.heap::<V, W>(
-                    body_at.saturating_add(length),
-                    end,
-                    tag == HEAP_DUMP,
-                    visitor,
-                )? {
+                } else if !self.heap::<V, W>(body_at.saturating_add(length), end, visitor)? {
                     return Ok(());
                 }
                 continue;
@@ -173,34 +164,30 @@ impl<'a> Walk<'a> {
             if wanted && self.window.ensure(length as usize)? {
                 record::<V, W>(tag, self.window.bytes().get(..length as usize).unwrap_or_default(), visitor);
                 self.window.consume(length as usize);
-            } else if !self.pass(at, length, left)? {
+            } else if !self.pass(at, length, left) {
                 return Ok(());
             }
         }
     }
 
     /// Skips a record's body; false if the dump ends in it.
-    fn pass(&mut self, at: u64, length: u64, left: Option<u64>) -> io::Result<bool> {
-        if self.window.skip(length)? {
-            return Ok(true);
+    fn pass(&mut self, at: u64, length: u64, left: u64) -> bool {
+        if self.window.skip(length) {
+            return true;
         }
-        let missing = left.map_or(1, |left| length.saturating_sub(left));
+        let missing = length.saturating_sub(left);
         self.problem(
             at,
             text!("the dump ends in a record of {length} bytes", "转储在一条 {length} 字节的记录中中断"),
         );
         self.cut_off(at, missing);
-        Ok(false)
+        false
     }
 
     /// The length of a dump record, which writers get wrong in two ways: lengths of 4 GiB and more are cut to their lower
     /// 32 bits, and a writer that was killed, or whose disk was full, leaves 0.
-    fn dump_length(&mut self, tag: u8, length: u64, left: Option<u64>) -> io::Result<u64> {
-        if let Some(left) = left
-            && tag == HEAP_DUMP
-            && left >= self.wrap
-            && (left - length.min(left)).is_multiple_of(self.wrap)
-        {
+    fn dump_length(&mut self, tag: u8, length: u64, left: u64) -> io::Result<u64> {
+        if tag == HEAP_DUMP && left >= self.wrap && (left - length.min(left)).is_multiple_of(self.wrap) {
             return Ok(left);
         }
         if length > 0 || !self.window.ensure(1)? {
@@ -219,28 +206,16 @@ impl<'a> Walk<'a> {
                 "转储的长度未写入：写入时被中断，末尾缺失"
             ),
         );
-        Ok(left.unwrap_or(u64::MAX))
-    }
-
-    /// Extends a record whose length was truncated to 32 bits. It really ends at least 4 GiB later.
-    fn stretch(&mut self, begun: u64, record_end: u64) -> u64 {
-        let record_end = record_end.saturating_add(self.wrap);
-        self.stretched = Some((begun, record_end));
-        record_end
+        Ok(left)
     }
 
     /// Reads the sub-records of a heap dump record up to the offset `record_end`. Returns false if the whole pass must end.
     fn heap<V: Visitor, const W: usize>(
         &mut self,
-        mut record_end: u64,
+        record_end: u64,
         end: u64,
-        may_overflow: bool,
         visitor: &mut V,
     ) -> io::Result<bool> {
-        let begun = self.window.at();
-        // The decompressed size of a gzip dump is not known in advance, so only the following bytes can show that a record's
-        // length was truncated to 32 bits.
-        let may_overflow = may_overflow && self.size_bytes.is_none();
         loop {
             // Parse the part of this record that is in the read buffer.
             let base = self.window.at();
@@ -255,15 +230,6 @@ impl<'a> Walk<'a> {
                 return Ok(false);
             }
             if at >= record_end {
-                // Classes, objects and arrays occur only inside heap dump records, so such a tag here means that the record
-                // continues past its stated length.
-                let goes_on = may_overflow
-                    && self.window.ensure(1)?
-                    && matches!(self.window.bytes().first(), Some(0x20..=0x23));
-                if goes_on {
-                    record_end = self.stretch(begun, record_end);
-                    continue;
-                }
                 return Ok(true);
             }
             let left = record_end - at;
@@ -275,10 +241,6 @@ impl<'a> Walk<'a> {
                         return Ok(false);
                     }
                     if need as u64 > left {
-                        if may_overflow {
-                            record_end = self.stretch(begun, record_end);
-                            continue;
-                        }
                         return self.overruns(
                             text!("a sub-record", "子记录需要"),
                             need as u64,
@@ -295,11 +257,8 @@ impl<'a> Walk<'a> {
                 }
                 Step::Array { head, count, element_bytes, objects, reading } => {
                     let body = count * element_bytes as u64;
-                    if body + head as u64 > left && !may_overflow {
+                    if body + head as u64 > left {
                         return self.overruns(text!("an array", "数组为"), body, at, record_end);
-                    }
-                    while body + head as u64 > record_end - at {
-                        record_end = self.stretch(begun, record_end);
                     }
                     self.window.consume(head);
                     if !self.array::<V, W>(body, element_bytes, objects, reading, visitor)? {
@@ -314,7 +273,7 @@ impl<'a> Walk<'a> {
                         at,
                         text!("an object of {size} bytes was skipped", "跳过了一个 {size} 字节的对象"),
                     );
-                    if !self.window.skip(size)? {
+                    if !self.window.skip(size) {
                         return self.ends_inside(at, record_end);
                     }
                 }
@@ -338,21 +297,15 @@ impl<'a> Walk<'a> {
     }
 
     fn ends_inside(&mut self, at: u64, record_end: u64) -> io::Result<bool> {
-        let end = self.size_bytes.unwrap_or(self.window.at() + self.window.bytes().len() as u64);
-        if record_end == u64::MAX && self.size_bytes.is_none() && at >= end {
-            // In a streamed dump, a record without a stated length ends at the end of the data.
-            self.ended_at = at;
-            return Ok(false);
-        }
         self.problem(at, text!("the dump ends inside a record", "转储在记录中间中断"));
-        let missing = if record_end == u64::MAX { 1 } else { record_end.saturating_sub(end) };
+        let missing = record_end.saturating_sub(self.size_bytes);
         self.cut_off(at, missing);
         Ok(false)
     }
 
     fn resume_behind(&mut self, record_end: u64) -> io::Result<bool> {
         let at = self.window.at();
-        if self.window.skip(record_end - at)? {
+        if self.window.skip(record_end - at) {
             return Ok(true);
         }
         self.cut_off(at, 1);
@@ -369,7 +322,7 @@ impl<'a> Walk<'a> {
         visitor: &mut V,
     ) -> io::Result<bool> {
         if reading == Reading::Skip {
-            return self.window.skip(body);
+            return Ok(self.window.skip(body));
         }
         let mut left = body;
         while left > 0 {
@@ -615,17 +568,15 @@ mod tests {
         [HEAD, &[tag, 0, 0, 0, 0], &(length as u32).to_be_bytes(), body].concat()
     }
 
-    /// Reads a dump, and returns the ids visited, the problems found and the range of any record that exceeded its stated
-    /// length.
-    fn walked(bytes: Vec<u8>, wrap: u64, end: u64) -> (Vec<u64>, Vec<Problem>, Option<(u64, u64)>) {
-        let origin = Origin::of_bytes(Path::new("dump"), bytes);
+    fn walked(bytes: Vec<u8>, wrap: u64, end: u64) -> (Vec<u64>, Vec<Problem>) {
+        let origin = Origin::of_bytes(Path::new("dump"), &bytes).unwrap();
         let header = Header::read(&origin).unwrap();
-        let mut walk = Walk::new(&origin, &header, origin.stream());
+        let mut walk = Walk::new(&origin, &header);
         walk.wrap = wrap;
         let mut ids = Ids::default();
         let at = header.size_bytes;
         walk.run(Place { at, record_end: at }, end, &mut ids).unwrap();
-        (ids.0, walk.problems, walk.stretched)
+        (ids.0, walk.problems)
     }
 
     fn gzip(bytes: &[u8]) -> Vec<u8> {
@@ -635,7 +586,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_that_was_cut_is_seen_through_in_gzip_wherever_its_remainder_ends() {
+    fn a_length_that_was_cut_is_seen_through_wherever_its_remainder_ends() {
         for (extra, elements) in (0..80).flat_map(|extra| [(extra, 150_u32), (extra, 149)]) {
             let mut body = instance(1, extra);
             (2..=9).for_each(|id| body.extend(instance(id, 3)));
@@ -653,17 +604,9 @@ mod tests {
             );
             body.extend(instance(11, 0));
             let bytes = dump(HEAP_DUMP, body.len() % 64, &body);
-            let (ids, problems, stretched) = walked(gzip(&bytes), 64, u64::MAX);
-            // A record length that is truncated to 0 looks as if the dump's writer was interrupted, so a problem is
-            // reported.
-            let said = usize::from(body.len().is_multiple_of(64));
-            assert_eq!((ids, problems.len()), ((1..=11).collect(), said), "{extra}: {problems:?}");
-            if said == 0 {
-                let begun = (HEAD.len() + RECORD_HEAD) as u64;
-                assert_eq!(stretched, Some((begun, begun + body.len() as u64)), "{extra}");
+            for bytes in [gzip(&bytes), bytes] {
+                assert_eq!(walked(bytes, 64, u64::MAX), ((1..=11).collect(), Vec::new()), "{extra}");
             }
-            let (ids, problems, _) = walked(bytes, 64, u64::MAX);
-            assert_eq!((ids, problems), ((1..=11).collect(), Vec::new()), "{extra}");
         }
     }
 
@@ -673,7 +616,7 @@ mod tests {
         body.truncate(body.len() - 4);
         let bytes = [dump(HEAP_DUMP_SEGMENT, body.len(), &body), vec![HEAP_DUMP_END; RECORD_HEAD]].concat();
         let end = (HEAD.len() + RECORD_HEAD + body.len()) as u64;
-        let (ids, problems, _) = walked(bytes, 1 << 32, end);
+        let (ids, problems) = walked(bytes, 1 << 32, end);
         assert_eq!(ids, [1]);
         assert_eq!(problems.len(), 1, "{problems:?}");
     }

@@ -3,7 +3,7 @@
 
 use std::io;
 
-use super::source::Reader;
+use super::source::Origin;
 
 /// The number of bytes that are read from a heap dump at once.
 pub(crate) const WINDOW: usize = 512 << 10;
@@ -13,7 +13,7 @@ pub(crate) const MAX_WINDOW: usize = 4 << 20;
 /// A buffered window over a dump's bytes.
 #[derive(Debug)]
 pub(crate) struct Window<'a> {
-    reader: Reader<'a>,
+    origin: &'a Origin,
     buffer: Vec<u8>,
     from: usize,
     to: usize,
@@ -26,8 +26,8 @@ pub(crate) struct Window<'a> {
 }
 
 impl<'a> Window<'a> {
-    pub(crate) fn new(reader: Reader<'a>) -> Self {
-        Self { reader, buffer: vec![0; WINDOW], from: 0, to: 0, at: 0, end: u64::MAX, dry: false }
+    pub(crate) fn new(origin: &'a Origin) -> Self {
+        Self { origin, buffer: vec![0; WINDOW], from: 0, to: 0, at: 0, end: u64::MAX, dry: false }
     }
 
     /// Moves to offset `at` of the dump. Reading will stop at offset `end`.
@@ -72,7 +72,7 @@ impl<'a> Window<'a> {
             let count = if most == 0 {
                 0
             } else {
-                self.reader.fill(place, &mut self.buffer[self.to..self.to + most])?
+                self.origin.fill(place, &mut self.buffer[self.to..self.to + most])?
             };
             self.to += count;
             self.dry = count < most || most == 0;
@@ -86,32 +86,14 @@ impl<'a> Window<'a> {
         self.at += count as u64;
     }
 
-    /// Skips `count` bytes; false if the data ends first. A seekable file is not read for this.
-    pub(crate) fn skip(&mut self, count: u64) -> io::Result<bool> {
-        let available = (self.to - self.from) as u64;
-        if count <= available {
+    /// Skips `count` bytes; false if the data ends first.
+    pub(crate) fn skip(&mut self, count: u64) -> bool {
+        if count <= (self.to - self.from) as u64 {
             self.consume(count as usize);
-            return Ok(true);
+            return true;
         }
-        let target = self.at.saturating_add(count);
-        if self.reader.seeks() {
-            // After seeking, read the last of the skipped bytes to check that the file is long enough.
-            (self.from, self.to) = (0, 0);
-            self.at = target - 1;
-            self.dry = false;
-            let there = self.ensure(1)?;
-            self.consume(1);
-            return Ok(there);
-        }
-        let mut left = count;
-        while left > 0 {
-            if !self.ensure(1)? {
-                return Ok(false);
-            }
-            let step = left.min((self.to - self.from) as u64);
-            self.consume(step as usize);
-            left -= step;
-        }
-        Ok(true)
+        (self.from, self.to, self.dry) = (0, 0, false);
+        self.at = self.at.saturating_add(count);
+        self.at <= self.end.min(self.origin.size_bytes)
     }
 }

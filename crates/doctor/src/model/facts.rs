@@ -687,7 +687,7 @@ mod tests {
     #[test]
     fn the_fullest_of_several_processes_is_the_pool() {
         let used = |text: &str| {
-            let evidence = crate::findings::tests::bundle(&[&text]).evidence;
+            let evidence = crate::findings::tests::bundle(&[text]).evidence;
             let pool = Facts::of(&evidence, &[]).pool_used?;
             Some((pool.value, pool.proofs.first()?.line, pool.proofs.first()?.says.en.clone()))
         };

@@ -17,8 +17,7 @@ pub(crate) mod owner;
 pub(crate) mod protocol;
 pub(crate) mod threads;
 
-pub(crate) use facts::proof_json;
-pub(crate) use facts::{Cited, Proof};
+pub(crate) use facts::{Cited, Proof, proof_json};
 pub use facts::{Dump, Facts, LimitReason};
 use footprint::Footprint;
 use owner::{Owner, is_broker, is_client};
@@ -26,7 +25,7 @@ pub(crate) use protocol::decode_size;
 
 use crate::account::Class;
 use crate::catalog::Gauge;
-use crate::evidence::{Details, Kernel, MemoryKind, Metric, OutOfMemory, Sign};
+use crate::evidence::{Details, Kernel, MemoryKind, Metric, OutOfMemory, Sign, ThreadRole};
 use crate::format::exact;
 use crate::graph::{HeapUse, Holders, most_telling};
 use crate::language::{Text, text};
@@ -273,12 +272,28 @@ impl<'a> Model<'a> {
         let all = self
             .details
             .warnings
-            .values()
-            .filter(|it| it.value.1 >= MIN_REPEATS && it.value.0.contains(words));
-        let found = all.max_by_key(|found| found.value.1)?;
-        let (quote, count) = (&found.value.0, exact(found.value.1));
-        let says = text!("a warning, {count} times: {quote}", "出现 {count} 次的警告：{quote}");
+            .iter()
+            .filter(|(key, it)| it.value.count >= MIN_REPEATS && key.contains(words));
+        let (_, found) = all.max_by_key(|(_, found)| found.value.count)?;
+        let (logger, count) = (found.value.logger.as_deref(), exact(found.value.count));
+        let logger = logger.map_or("".into(), |name| text!(" of {name}", " {name} 的"));
+        let says = text!("a warning{logger}, {count} times", "出现 {count} 次的{logger}警告"; logger);
         Some(self.facts.proof(found.file, found.line, says))
+    }
+
+    /// What the logs' reports of leaks say, either of Netty's buffers or of anything else, and the method that created the object.
+    pub(crate) fn leak(&self, of_netty: bool) -> Option<(Proof, Option<&str>)> {
+        let found = self.details.leaks.get(&of_netty)?;
+        let (count, method) = (exact(found.value.count), found.value.method.as_deref());
+        let what = match (of_netty, &found.value.logger) {
+            (true, _) => "\"LEAK: ByteBuf.release() was not called\"".into(),
+            (false, Some(logger)) => text!("a leak report of {logger}", "{logger} 的泄漏报告"),
+            (false, None) => text!("a leak report", "泄漏报告"),
+        };
+        let place =
+            method.map_or("".into(), |method| text!(" for an object from {method}", "，对象创建于 {method}"));
+        let says = text!("The log has {what} (×{count}){place}.", "日志中有 {what}（×{count}）{place}。"; what, place);
+        Some((self.facts.proof(found.file, found.line, says), method))
     }
 
     /// The smallest heap that holds the live objects and a failed allocation, with half as much again for the collector.
@@ -324,6 +339,13 @@ impl<'a> Model<'a> {
     /// Whether an error ended threads or the whole process. Only a broker's threads survive a failed transfer.
     pub(crate) fn has_lost_threads(&self) -> bool {
         self.kills.is_some() || self.facts.failures(MemoryKind::Direct).any(|(_, failure)| is_client(failure))
+    }
+
+    /// Whether the heap ran out in a thread of the log cleaner.
+    pub(crate) fn has_cleaner_failed(&self) -> bool {
+        let dumped = self.holders().and_then(|holders| holders.failed_thread.as_ref()?.name.as_deref());
+        let logged = self.facts.failures(MemoryKind::Heap).map(|(_, failure)| failure.role.clone());
+        logged.chain(dumped.map(ThreadRole::of_name)).any(|role| role == ThreadRole::LogCleaner)
     }
 
     /// The transfers of the clients, if one of them failed for lack of direct memory.

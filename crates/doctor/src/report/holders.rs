@@ -6,7 +6,7 @@ use super::model::{Block, Cell, Chart, Kind, Note, Section, Table, Tone};
 use crate::catalog::condition::Input;
 use crate::causes::describe::{facts, path, source_kind};
 use crate::format::{exact, human};
-use crate::graph::{FailedThread, HeapUse, Holder, Level, short, short_step};
+use crate::graph::{FailedThread, Field, HeapUse, Holder, Level, short, short_step};
 use crate::language::{Language, Text, text};
 
 /// The number of heap holders that a report lists. The JSON output has all of them.
@@ -117,10 +117,18 @@ fn facts_json(holder: &Holder) -> Value {
         });
         json!({ "method": place.method, "input": input })
     });
+    let compared = holder.compared.as_ref().map(|it| {
+        let field = |it: &Field| {
+            json!({ "path": it.path, "values": it.values, "name": it.name, "array_bytes": it.array_bytes, "copied": it.is_copied })
+        };
+        let fields: Vec<_> = it.fields.iter().map(field).collect();
+        json!({ "class": it.class, "objects": it.count, "sampled": it.sampled, "copies": it.copies.is_some(), "fields": fields })
+    });
     let clients = &holder.clients;
     json!({
         "multiplies": holder.levels.all().filter(|level| level.multiplies()).map(level).collect::<Vec<_>>(),
         "clients": { "open": clients.open, "closed": clients.closed, "keeper": clients.keeper, "framework": clients.framework },
+        "compared": compared,
         "failed_stack": stack,
         "metric_group": holder.metric_group,
     })

@@ -41,7 +41,7 @@ fn allocation(heap: &Heap, allocation: &Allocation) -> Value {
     let name = |thread: Option<usize>| thread.and_then(|index| heap.threads.get(index)?.name.as_deref());
     let mut value = json!({
         "object": format!("{:#x}", allocation.id),
-        "class": allocation.class.as_str(),
+        "class": &*allocation.class,
         "kind": Class::of(allocation).name(),
         "books": books(allocation.books),
         "bytes": allocation.bytes,
@@ -62,7 +62,7 @@ fn allocation(heap: &Heap, allocation: &Allocation) -> Value {
             put("frame", frame.as_str().into());
         }
         Held::Objects(holder) => {
-            put("owner", holder.owner.as_str().into());
+            put("owner", (*holder.owner).into());
         }
         Held::Garbage | Held::Unknown => {}
     }

@@ -611,7 +611,7 @@ fn largest(heap: &Heap, account: &Account, rows: usize) -> Option<Section> {
                 let name = thread_name(heap, *index);
                 text!("{name} in {frame}", "{name}，正在 {frame}"; name)
             }
-            Held::Objects(holder) => Text::verbatim(holder.owner.as_str()),
+            Held::Objects(holder) => Text::verbatim(&*holder.owner),
             Held::Garbage => text!("garbage", "垃圾"),
             Held::Unknown => text!("no holder found", "未找到持有者"),
         };

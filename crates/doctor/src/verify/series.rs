@@ -325,7 +325,7 @@ mod tests {
     fn processes_are_kept_apart() {
         let text = "jvm_buffer_pool_used_bytes{pool=\"direct\",instance=\"a\"} 1\n\
                     jvm_buffer_pool_used_bytes{pool=\"direct\",instance=\"b\"} 9\n";
-        let evidence = crate::findings::tests::bundle(&[&text]).evidence;
+        let evidence = crate::findings::tests::bundle(&[text]).evidence;
         let scrapes = Scrapes::of(&Facts::of(&evidence, &[]), &[]);
         assert_eq!(scrapes.used.len(), 2);
         assert_eq!(scrapes.used[1].target, "instance=\"b\"");

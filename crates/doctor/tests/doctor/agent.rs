@@ -119,23 +119,6 @@ fn a_threads_transfer_is_at_least_the_allocation_that_failed_in_it() {
 }
 
 #[test]
-fn the_option_memory_follows_the_heap_so_large_fetches_are_no_warning() {
-    let attached = "\n7:\njava.version=17.0.15\nweir.memory.soft.bytes=700000000\n";
-    for (agent, properties, bound, is_warning) in [
-        ("", "", "1.46 GiB", true),
-        ("-javaagent:weir-agent.jar=memory=auto", "", "700.00 MiB", false),
-        ("-javaagent:weir-agent.jar=memory=auto", attached, "700.00 MiB", false),
-        ("", attached, "667.57 MiB", false),
-    ] {
-        let text =
-            report(&format!("group.id=a\nfetch.max.bytes=524288000\n\njava -Xmx1000m {agent}\n{properties}"));
-        assert!(text.contains(&format!("Each consumer can buffer {bound}")), "{text}");
-        assert_eq!(text.contains("which may fill the heap"), is_warning, "{text}");
-        assert_eq!(text.contains("attach PID memory=auto"), is_warning, "{text}");
-    }
-}
-
-#[test]
 fn windows_stay_cached_but_need_no_margin() {
     let text = "process.roles=broker\nlisteners=PLAINTEXT://:9092\nnum.network.threads=400\n\n\
                 7:\n-XX:MaxDirectMemorySize=1073741824 -XX:+UseG1GC\n7:\njava.version=17.0.15\nweir.agent.window.bytes=1048576\n";

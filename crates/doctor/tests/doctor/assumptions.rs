@@ -64,28 +64,17 @@ fn direct_memory_is_not_sized_on_defaults() {
 #[test]
 fn the_heap_is_not_sized_on_defaults() {
     let heap = |frame| failure("Java heap space", frame) + "-Xmx400m\n";
-    check(
-        &heap("kafka.log.remote.RemoteLogManager.read kafka.log.remote.RemoteLogReader.call"),
-        &[FETCH, ("remote.log.reader.threads", 10)],
-    );
-    check(
-        &(heap("kafka.server.ReplicaFetcherThread.doWork") + "num.replica.fetchers=16"),
-        &[("replica.fetch.response.max.bytes", 10 << 20)],
-    );
     check(&heap("kafka.log.SkimpyOffsetMap.<init>"), &[("log.cleaner.dedupe.buffer.size", 128 << 20)]);
     check(&heap("io.confluent.connect.s3.storage.S3OutputStream.<init>"), &[("s3.part.size", 25 << 20)]);
-    check("-Xmx1g\n1: 40 1600 kafka.server.DelayedRemoteFetch\n", &[FETCH]);
 }
 
 #[test]
 fn a_consumers_worst_case_needs_the_number_of_brokers() {
     let poll = failure("Java heap space", "org.apache.kafka.clients.consumer.KafkaConsumer.poll");
-    for failure in ["", &poll] {
-        let input = format!("{failure}-Xmx256m\ngroup.id=a\nfetch.max.bytes=314572800\n");
-        assert!(!figures(&input).contains("900.00"), "{}", report(&input));
-        assert!(report(&input).contains("which suits up to 3 brokers"), "{}", report(&input));
-        assert!(figures(&(input + "\nWe have 3 brokers.\n")).contains("900.00"));
-    }
+    let input = format!("{poll}-Xmx256m\ngroup.id=a\nfetch.max.bytes=314572800\n");
+    assert!(!figures(&input).contains("900.00"), "{}", report(&input));
+    assert!(report(&input).contains("which suits up to 3 brokers"), "{}", report(&input));
+    assert!(figures(&(input + "\nWe have 3 brokers.\n")).contains("900.00"));
 }
 
 #[test]

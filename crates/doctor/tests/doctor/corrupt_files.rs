@@ -10,7 +10,7 @@ use flate2::write::GzEncoder;
 use weir_doctor::diagnosis::Diagnosis;
 use weir_doctor::evidence::{Bundle, FileKind};
 use weir_doctor::findings::{Finding, evidence_text};
-use weir_doctor::heap::{Heap, Options, Progress};
+use weir_doctor::heap::Options;
 use weir_doctor::hprof::Origin;
 use weir_doctor::language::Language;
 use weir_doctor::terminal::Layout;
@@ -49,7 +49,7 @@ const CASES: [Case; 15] = [
         good: "VM Arguments:\njvm_args: -Xmx1g -Djdk.nio.maxCachedBufferSize=1m \njava_command: kafka.Kafka x\nLauncher Type: SUN_STANDARD\n",
         bad: "VM Arguments:\njvm_args: -Xmx1g\njava_com",
         line: 3,
-        says: "\"java_com\" is not part of VM.command_line",
+        says: "this line is not part of VM.command_line",
     },
     Case {
         name: "version",
@@ -57,7 +57,7 @@ const CASES: [Case; 15] = [
         good: "OpenJDK 64-Bit Server VM version 17.0.15+6\nJDK 17.0.15\n",
         bad: "OpenJDK 64-Bit Server VM version 17.0.15+6\nJD",
         line: 2,
-        says: "\"JD\" is not part of VM.version",
+        says: "this line is not part of VM.version",
     },
     Case {
         name: "system-properties",
@@ -105,7 +105,7 @@ const CASES: [Case; 15] = [
         good: "Name:\tjava\nRssAnon:\t 900000 kB\nvm.max_map_count = 65530\n64000 /proc/7/maps\n",
         bad: "Name:\tjava\nRssAnon:\t 900",
         line: 2,
-        says: "\"900\" is not a valid RssAnon",
+        says: "the value is not a valid RssAnon",
     },
     Case {
         name: "metrics",
@@ -121,7 +121,7 @@ const CASES: [Case; 15] = [
         good: "kafka.server:type=socket-server-metrics:MemoryPoolAvgDepletedPercent=0.4\n",
         bad: "java.nio:type=BufferPool,name=direct:MemoryUsed=many\n",
         line: 1,
-        says: "\"many\" is not a number",
+        says: "the value is not a number",
     },
     Case {
         name: "properties",
@@ -233,13 +233,13 @@ fn a_corrupt_heap_dump_is_named_with_its_position() {
         let bundle = Bundle::collect(&[folder.path().to_path_buf()]).unwrap();
         let evidence = bundle.evidence();
         assert_eq!(evidence.files[0].kinds, [FileKind::HeapDump]);
-        let error = Heap::read(&Origin::open(&path).unwrap(), &Options::default(), &Progress::default())
+        let error = crate::read_native(&Origin::open(&path, &|_| ()).unwrap(), &Options::default())
             .unwrap_err()
             .to_string();
         assert!(error.contains("heap.hprof") && error.contains(says), "{error}");
     }
     // This dump has a record that declares more bytes than the file has.
     fs::write(&path, b"JAVA PROFILE 1.0.2\0\0\0\0\x08\0\0\0\0\0\0\0\0\x1c\0\0\0\0\0\0\x10\0\x21").unwrap();
-    let heap = Heap::read(&Origin::open(&path).unwrap(), &Options::default(), &Progress::default()).unwrap();
+    let heap = crate::read_native(&Origin::open(&path, &|_| ()).unwrap(), &Options::default()).unwrap();
     assert!(heap.condition.truncated.is_some() && !heap.condition.is_complete(), "{:?}", heap.condition);
 }

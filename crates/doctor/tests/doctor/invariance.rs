@@ -15,7 +15,7 @@ const SECTIONS: [&str; 12] = [
     "# network\nlisteners=PLAINTEXT://:9092\nnum.network.threads=24\n",
     "remote.log.reader.threads=60\n",
     "# TYPE jvm_buffer_pool_used_bytes gauge\njvm_buffer_pool_used_bytes{pool=\"direct\"} 1.07E9\n",
-    " num  #instances  #bytes  class name\n 1:  9000  16  org.apache.kafka.common.network.SslTransportLayer\nTotal 9000 16\n",
+    " num  #instances  #bytes  class name\n 1:  9000000  16  org.apache.kafka.storage.internals.log.ProducerStateEntry\nTotal 9000000 16\n",
     "Full thread dump OpenJDK (17.0.9+9):\n\n\"a\" #1 prio=5\n\tat java.nio.Bits.reserveMemory(Bits.java:1)\n\nJNI global refs: 1\n",
     "vm.max_map_count = 65530\n64000 /proc/91/maps\n",
     "[9.1] Memory cgroup out of memory: Killed process 91 (java) anon-rss:800kB\n",

@@ -146,7 +146,7 @@ fn a_real_jvm_is_understood_line_by_line() {
 
         let bundle = Bundle::collect(std::slice::from_ref(&dir)).unwrap();
         let evidence = bundle.evidence();
-        assert_understood(&evidence);
+        assert_understood(evidence);
         assert_eq!(evidence.unknown().collect::<Vec<_>>(), Vec::<&Path>::new());
         for kind in [
             FileKind::VmFlags,
@@ -189,7 +189,7 @@ fn a_real_jvm_is_understood_line_by_line() {
         assert_eq!(evidence.heap_infos[0].value.collector.unwrap().0, "G1");
         assert!(evidence.heap_infos[0].value.used.unwrap().0 > 0);
 
-        let facts = Facts::of(&evidence, &[]);
+        let facts = Facts::of(evidence, &[]);
         let java = facts.java.as_ref().unwrap().value;
         assert_eq!(facts.limit.as_ref().unwrap().value, (LIMIT_BYTES, LimitReason::Flag));
         let version = evidence.system_properties[0].value.get("java.version").unwrap().0;
@@ -257,13 +257,13 @@ fn the_heap_of_every_collector_is_understood() {
             drop(jvm);
             let bundle = Bundle::collect(std::slice::from_ref(&dir)).unwrap();
             let evidence = bundle.evidence();
-            assert_understood(&evidence);
+            assert_understood(evidence);
             let heap = &evidence.heap_infos[0].value;
             assert_eq!(heap.collector.map(|(name, _)| name), Some(name), "{}", home.display());
             assert!(heap.used.is_some() && heap.committed.is_some(), "{heap:?}");
             assert!(evidence.native_memory[0].value.disabled.is_some());
             // Without `-XX:MaxDirectMemorySize`, the direct memory limit equals the maximum heap size.
-            let limit = Facts::of(&evidence, &[]).limit.unwrap().value;
+            let limit = Facts::of(evidence, &[]).limit.unwrap().value;
             assert_eq!(limit, (192 << 20, LimitReason::Heap));
         }
     }

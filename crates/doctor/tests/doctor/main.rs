@@ -4,6 +4,7 @@ mod agent;
 mod agreement;
 mod archives;
 mod assumptions;
+mod claims;
 mod collectors;
 mod corrupt_files;
 mod dumps;
@@ -20,8 +21,16 @@ mod victims;
 use weir_doctor::diagnosis::Diagnosis;
 use weir_doctor::evidence::Bundle;
 use weir_doctor::findings::evidence_text;
+use weir_doctor::heap::{Heap, Options, Progress};
+use weir_doctor::hprof::Origin;
 use weir_doctor::jvm_plan::WhatIf;
 use weir_doctor::terminal::Layout;
+use weir_doctor::{DoctorError, graph};
+
+/// Reads a dump as for a failure of direct memory.
+fn read_native(origin: &Origin, options: &Options) -> Result<Heap, DoctorError> {
+    Ok(graph::read(origin, options, |_, _| false, &Progress::default(), &|_| ())?.0)
+}
 
 fn bundle(bytes: &[u8]) -> Bundle {
     Bundle::of_readers([("report", bytes)])

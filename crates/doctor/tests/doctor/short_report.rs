@@ -73,7 +73,7 @@ fn an_unconfirmed_cause_promises_nothing_and_collects_evidence_first() {
 }
 
 #[test]
-fn the_most_frequent_warning_before_the_failure_is_quoted() {
+fn the_most_frequent_warning_before_the_failure_is_counted() {
     let warn = |count: usize, words: &str| -> String {
         (0..count)
             .map(|id| {
@@ -91,8 +91,8 @@ fn the_most_frequent_warning_before_the_failure_is_quoted() {
     let text = report(
         &[&rare, &warn(12, "Slow"), &warn(30, "Lost password=canary"), failure, &warn(99, "Later")].concat(),
     );
-    assert!(text.contains("a warning, 30 times: Lost password=") && !text.contains("canary"), "{text}");
-    assert!(!report(&(warn(9, "Slow") + failure)).contains("a warning,"));
+    assert!(text.contains("a warning of x.Sender, 30 times") && !text.contains("Lost"), "{text}");
+    assert!(!report(&(warn(9, "Slow") + failure)).contains("a warning of"));
     let text = report(&[&warn(40, "Slow"), &warn(20, "Got error, splitting and retrying"), failure].concat());
     assert!(
         text.contains("fix 1 set batch.size=16384 in the producer") && !text.contains("buffer.memory="),

@@ -402,7 +402,6 @@ impl<'b> Sections<'b> {
         }
         let Self { bundle, mut problems, at, kinds, mut log, container, mut settings, .. } = self;
         log.flush(&mut problems);
-        bundle.details.failed_in_fetch |= log.failed_in_fetch;
         for (line, value) in std::mem::take(&mut log.unknown) {
             push_bounded(&mut bundle.details.unknown_errors, Located { file: at.file, line, value });
         }

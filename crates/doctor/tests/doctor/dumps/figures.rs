@@ -3,14 +3,14 @@
 use std::path::Path;
 
 use weir_doctor::account::{Account, Class, Holds};
-use weir_doctor::heap::{Books, Heap, Held, Options, Progress};
+use weir_doctor::heap::{Books, Heap, Held, Options};
 use weir_doctor::hprof::Origin;
 
 use super::writer::{Shape, Value, Writer, broker, broker_without_numbers};
 
 fn read(bytes: Vec<u8>) -> (Heap, Account) {
-    let origin = Origin::of_bytes(Path::new("dump"), bytes);
-    let heap = Heap::read(&origin, &Options::default(), &Progress::default()).unwrap();
+    let origin = Origin::of_bytes(Path::new("dump"), &bytes).unwrap();
+    let heap = crate::read_native(&origin, &Options::default()).unwrap();
     let account = Account::of(&heap);
     (heap, account)
 }
@@ -123,7 +123,7 @@ fn arenas_of_other_jdks_are_accounted_for_and_closed_ones_are_not() {
     assert_eq!(found, expected);
     for (segment, owner) in segments.iter().zip(["app.Cache.segment"; 3]) {
         let Held::Objects(holder) = &segment.held else { panic!("{segment:?}") };
-        assert_eq!((holder.owner.as_str(), holder.complete), (owner, true));
+        assert_eq!((&*holder.owner, holder.complete), (owner, true));
     }
     assert_eq!(account.sum(Class::Foreign).count, 3);
     // The synthetic broker's direct pool counters do not include the arena, so they differ from the dump's sum by its

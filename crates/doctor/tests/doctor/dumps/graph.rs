@@ -432,10 +432,13 @@ fn a_holder_deep_in_a_library_names_the_library_and_its_user() {
 }
 
 #[test]
-fn only_a_direct_memory_failure_gets_no_graph() {
+fn only_a_direct_memory_failure_gets_no_holders_of_the_heap() {
     let (dump, direct) =
         (broker(8).finish(Shape::JDK_17), "java.lang.OutOfMemoryError: Direct buffer memory\n");
-    assert_eq!(read(&dump, direct, Scope::Relevant).1, [""; 0]);
+    assert_eq!(
+        Diagnosis::of(&read(&dump, direct, Scope::Relevant).0, &[]).heaps_json(Language::English),
+        json!([])
+    );
     for (log, scope) in [("", Scope::Relevant), (direct, Scope::All)] {
         let (bundle, told) = read(&dump, log, scope);
         assert!(told.len() == 1 && told[0].contains("KiB of temporary space"), "{told:?}");

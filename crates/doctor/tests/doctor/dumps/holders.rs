@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use weir_doctor::account::{Account, Class, Holds};
-use weir_doctor::heap::{Heap, Held, Options, Progress};
+use weir_doctor::heap::{Heap, Held, Options};
 use weir_doctor::hprof::Origin;
 
 use super::writer::{Broker, IN_FLIGHT, Shape, Value, Writer, broker};
@@ -12,8 +12,8 @@ use super::writer::{Broker, IN_FLIGHT, Shape, Value, Writer, broker};
 const BUFFER: &str = "java/nio/DirectByteBuffer";
 
 fn read(w: &Writer) -> (Heap, Account) {
-    let origin = Origin::of_bytes(Path::new("dump"), w.finish(Shape::JDK_17));
-    let heap = Heap::read(&origin, &Options::default(), &Progress::default()).unwrap();
+    let origin = Origin::of_bytes(Path::new("dump"), &w.finish(Shape::JDK_17)).unwrap();
+    let heap = crate::read_native(&origin, &Options::default()).unwrap();
     let account = Account::of(&heap);
     (heap, account)
 }
@@ -112,8 +112,7 @@ fn buffers_that_are_read_into_at_once_are_in_flight_in_their_thread() {
                 panic!("{:?}", held(&heap, size))
             };
             assert_eq!(heap.threads[*thread].name.as_deref(), Some("scattered"));
-            let is_known = !in_variable || on_stack && size == 7_002;
-            let expected = if is_known { "sun.nio.ch.IOUtil.read" } else { "sun.nio.ch.IOVecWrapper" };
+            let expected = if on_stack { "sun.nio.ch.IOUtil.read" } else { "sun.nio.ch.IOVecWrapper" };
             assert_eq!(frame, expected, "{in_variable} {on_stack}");
         }
         assert_eq!((account.sum(Class::InFlight).count, account.sum(Class::Held).count), (2, 0));
@@ -138,11 +137,10 @@ fn buffers_that_were_given_back_are_no_memory() {
     // A truncated dump does not prove that nothing holds a buffer.
     let mut cut = w.finish(Shape::JDK_17);
     cut.truncate(cut.len() - 5);
-    let heap =
-        Heap::read(&Origin::of_bytes(Path::new("cut"), cut), &Options::default(), &Progress::default());
+    let heap = crate::read_native(&Origin::of_bytes(Path::new("cut"), &cut).unwrap(), &Options::default());
     let heap = heap.unwrap();
     assert_eq!((heap.unheld.count, held(&heap, 8_001)), (0, &Held::Unknown));
-    assert_eq!(Account::of(&heap).sum(Class::Unknown).bytes, 8_001);
+    assert_eq!(Account::of(&heap).sum(Class::Unknown).bytes, 8_001 + super::writer::GARBAGE);
 }
 
 /// Writes a virtual thread with the given carrier thread, and returns its object id.
@@ -172,7 +170,7 @@ fn stacks_of_virtual_threads_that_a_dump_lacks_may_hold_what_looks_like_garbage(
         assert!(heap.condition.is_complete() && account.direct.is_exact());
         assert_eq!(heap.virtual_threads, 1);
         if has_stack {
-            assert_eq!(owner(&heap, 9_001), "stack of a virtual thread, app.Node.run");
+            assert_eq!(owner(&heap, 9_001), "local variable in app.Node.run");
             assert_eq!((held(&heap, 9_002), holds(&account, "holders")), (&Held::Garbage, Holds::Yes));
         } else {
             assert_eq!((held(&heap, 9_001), held(&heap, 9_002)), (&Held::Unknown, &Held::Unknown));

@@ -7,15 +7,15 @@ use weir_doctor::account::Account;
 use weir_doctor::diagnosis::Diagnosis;
 use weir_doctor::evidence::Bundle;
 use weir_doctor::fuzz::fuzz_heap_dump;
-use weir_doctor::heap::{Heap, Options, Progress};
+use weir_doctor::heap::{Heap, Options};
 use weir_doctor::hprof::Origin;
 use weir_doctor::model::Dump;
 
 use super::writer::{Broker, Shape, Value, Writer, broker};
 
 fn read(bytes: Vec<u8>) -> (Heap, Account) {
-    let origin = Origin::of_bytes(Path::new("dump"), bytes);
-    let heap = Heap::read(&origin, &Options::default(), &Progress::default()).unwrap();
+    let origin = Origin::of_bytes(Path::new("dump"), &bytes).unwrap();
+    let heap = crate::read_native(&origin, &Options::default()).unwrap();
     let account = Account::of(&heap);
     (heap, account)
 }

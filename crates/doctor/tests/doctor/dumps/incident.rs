@@ -11,7 +11,7 @@ use weir_doctor::diagnosis::Diagnosis;
 use weir_doctor::evidence::Bundle;
 use weir_doctor::findings::{Finding, Severity};
 use weir_doctor::format::human;
-use weir_doctor::heap::{Heap, Options, Progress};
+use weir_doctor::heap::{Heap, Options};
 use weir_doctor::hprof::Origin;
 use weir_doctor::jvm_plan::{JvmInputs, jvm_plan};
 use weir_doctor::model::Dump;
@@ -108,8 +108,8 @@ fn dump(readers: &[u64]) -> Vec<u8> {
 }
 
 fn read(bytes: Vec<u8>) -> (Heap, Account) {
-    let origin = Origin::of_bytes(Path::new("heap.hprof"), bytes);
-    let heap = Heap::read(&origin, &Options::default(), &Progress::default()).unwrap();
+    let origin = Origin::of_bytes(Path::new("heap.hprof"), &bytes).unwrap();
+    let heap = crate::read_native(&origin, &Options::default()).unwrap();
     let account = Account::of(&heap);
     (heap, account)
 }

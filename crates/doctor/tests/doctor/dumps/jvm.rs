@@ -124,8 +124,7 @@ impl Jvm {
         let path = self.dir.path().join(name);
         let pid = self.running.0.id().to_string();
         done(Command::new(self.home.join("bin/jcmd")).arg(pid).arg("GC.heap_dump").args(options).arg(&path));
-        let heap =
-            Heap::read(&Origin::open(&path).unwrap(), &Options::default(), &Progress::default()).unwrap();
+        let heap = crate::read_native(&Origin::open(&path, &|_| ()).unwrap(), &Options::default()).unwrap();
         assert!(heap.condition.is_complete(), "{:?}", heap.condition);
         let account = Account::of(&heap);
         (heap, account)
@@ -189,7 +188,7 @@ fn check(jvm: &Jvm, heap: &Heap, account: &Account, page_aligned: bool) -> u64 {
                 assert_eq!(heap.threads[thread].name.as_deref(), Some("plugin-worker-1"));
                 "local"
             }
-            None => holder.owner.as_str(),
+            None => &*holder.owner,
         };
         held.entry(owner).or_default().push(each.capacity);
     }

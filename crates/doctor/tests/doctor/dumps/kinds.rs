@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use weir_doctor::heap::{Heap, Options, Progress};
+use weir_doctor::heap::{Heap, Options};
 use weir_doctor::hprof::Origin;
 
 use super::writer::Writer;
@@ -90,9 +90,9 @@ fn everything(id_bytes: usize) -> Vec<u8> {
 }
 
 fn read(bytes: &[u8]) -> Heap {
-    let origin = Origin::of_bytes(Path::new("dump"), bytes.to_vec());
+    let origin = Origin::of_bytes(Path::new("dump"), bytes).unwrap();
     let options = Options { threads: 1, ..Options::default() };
-    Heap::read(&origin, &options, &Progress::default()).unwrap()
+    crate::read_native(&origin, &options).unwrap()
 }
 
 #[test]

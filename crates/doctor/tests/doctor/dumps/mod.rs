@@ -3,6 +3,7 @@
 mod causes;
 mod clients;
 mod conditions;
+mod entries;
 mod facts;
 mod figures;
 mod graph;

@@ -7,7 +7,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 use weir_doctor::DoctorError;
 use weir_doctor::account::{Account, Class, Holds};
-use weir_doctor::heap::{Heap, Held, Options, Progress};
+use weir_doctor::heap::{Heap, Held, Options};
 use weir_doctor::hprof::Origin;
 
 use super::writer::{
@@ -15,15 +15,15 @@ use super::writer::{
 };
 
 fn read(bytes: Vec<u8>) -> (Heap, Account) {
-    let origin = Origin::of_bytes(Path::new("dump"), bytes);
-    let heap = Heap::read(&origin, &Options::default(), &Progress::default()).unwrap();
+    let origin = Origin::of_bytes(Path::new("dump"), &bytes).unwrap();
+    let heap = crate::read_native(&origin, &Options::default()).unwrap();
     let account = Account::of(&heap);
     (heap, account)
 }
 
 fn refused(bytes: &[u8]) -> DoctorError {
-    let origin = Origin::of_bytes(Path::new("dump"), bytes.to_vec());
-    Heap::read(&origin, &Options::default(), &Progress::default()).unwrap_err()
+    let origin = Origin::of_bytes(Path::new("dump"), bytes).unwrap();
+    crate::read_native(&origin, &Options::default()).unwrap_err()
 }
 
 /// Extracts the parts of a heap dump's JSON report that do not depend on the order of the records in the dump.
@@ -77,7 +77,7 @@ fn a_known_broker_is_accounted_for_to_the_byte() {
     assert_eq!(frame, "sun.nio.ch.IOUtil.readIntoNativeBuffer");
     let owner = account.owners.iter().find(|owner| owner.class == Class::Held).unwrap();
     assert_eq!(owner.name, "app.Node.held");
-    assert_eq!(owner.path, ["static app.Leak.INSTANCE", "app.Node.held × 2"]);
+    assert_eq!(owner.path, ["static app.Leak.INSTANCE", "app.Node.held"]);
     let map = heap.allocations.iter().find(|each| each.bytes == MAPPED).unwrap();
     assert_eq!(map.file.as_deref(), Some(FILE));
     assert!(account.conclusions.iter().all(|conclusion| conclusion.holds == Holds::Yes));
@@ -178,8 +178,7 @@ fn lengths_that_were_cut_to_32_bits_or_never_written_are_seen_through() {
         at += array.len() as u64 + hole;
     }
     file.write_all_at(&objects, at).unwrap();
-    let progress = Progress::default();
-    let heap = Heap::read(&Origin::open(&path).unwrap(), &Options::default(), &progress).unwrap();
+    let heap = crate::read_native(&Origin::open(&path, &|_| ()).unwrap(), &Options::default()).unwrap();
     assert_eq!(essence(&heap, &Account::of(&heap)), expected, "{:?}", heap.condition);
     assert!(heap.condition.is_complete());
 
@@ -329,7 +328,7 @@ fn other_formats_are_refused_with_their_name() {
     let mut odd = w.header(2);
     odd[22] = 5;
     assert!(refused(&odd).to_string().contains("the identifier size is 5 bytes"));
-    let missing = Origin::open(Path::new("/no/such/file"));
+    let missing = Origin::open(Path::new("/no/such/file"), &|_| ());
     assert!(missing.unwrap_err().to_string().contains("cannot read /no/such/file"));
 }
 

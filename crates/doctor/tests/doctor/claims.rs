@@ -1,0 +1,61 @@
+//! A fix claims only what it does, and a report quotes nothing that may be a record or a password.
+
+use weir_doctor::diagnosis::Diagnosis;
+use weir_doctor::terminal::Layout;
+
+use super::{bundle, report};
+
+const ENTRY: &str = "[2026-12-01 10:00:00,000]";
+const FULL_HEAP: &str = "java.lang.OutOfMemoryError: Java heap space\n";
+
+fn brief(input: &str) -> String {
+    let text = Diagnosis::of(&bundle(input.as_bytes()), &[]).brief_text(Layout::default());
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn nettys_leak_report_names_the_method_and_replaces_the_limits() {
+    let leak = format!(
+        "{ENTRY} ERROR LEAK: ByteBuf.release() was not called before it's garbage-collected.\nRecent access records:\n#1:\n\
+         \tapp.Writer.flush(Writer.java:1)\nCreated at:\n\tio.netty.buffer.PooledByteBufAllocator.newDirectBuffer(P.java:1)\n\
+         \tapp.Bridge.encode(Bridge.java:4)\n\tapp.Bridge.main(Bridge.java:9)\n (io.netty.util.ResourceLeakDetector)\n"
+    );
+    for failure in [
+        "io.netty.util.internal.OutOfDirectMemoryError: failed to allocate 16777216 byte(s) of direct memory (used: 67108864, max: 67108864)\n",
+        "java.lang.OutOfMemoryError: Cannot reserve 4194304 bytes of direct buffer memory (allocated: 67100000, limit: 67108864)\n\
+         \tat java.nio.Bits.reserveMemory(Bits.java:1)\n\tat io.netty.buffer.PoolArena$DirectArena.newChunk(PoolArena.java:1)\n",
+    ] {
+        let text = brief(&format!("{leak}{ENTRY} ERROR Could not publish (app.Bridge)\n{failure}"));
+        assert!(text.contains("fix 1 release every ByteBuf that app.Bridge.encode allocates"), "{text}");
+        assert!(text.contains("release() was not called") && !text.contains("frees"), "{text}");
+        assert!(!report(failure).contains("release every") && !report(failure).contains("frees"));
+    }
+}
+
+#[test]
+fn another_librarys_leak_report_is_evidence() {
+    let text = report(&format!(
+        "{ENTRY} WARN Connection leak detection triggered for canary (com.zaxxer.hikari.pool.ProxyLeakTask)\n\
+         java.lang.Exception: Apparent connection leak detected\n\tat com.zaxxer.hikari.HikariDataSource.getConnection(H.java:1)\n\
+         \tat app.Orders.load(Orders.java:1)\n{ENTRY} ERROR Failed (app.Main)\n{FULL_HEAP}"
+    ));
+    assert!(
+        text.contains(
+            "a leak report of com.zaxxer.hikari.pool.ProxyLeakTask (×1) for an object from app.Orders.load"
+        ),
+        "{text}"
+    );
+    assert!(!text.contains("canary"), "{text}");
+}
+
+#[test]
+fn a_record_that_the_cleaner_cannot_expand_is_already_stored() {
+    let failure = |caller: &str| {
+        format!(
+            "{FULL_HEAP}\tat org.apache.kafka.common.record.DefaultRecord.readFrom(D.java:1)\n\tat {caller}(A.java:1)\n"
+        )
+    };
+    let text = report(&failure("kafka.log.LogCleaner$CleanerThread.doWork"));
+    assert!(text.contains("compaction has stopped") && text.contains("from being compacted"), "{text}");
+    assert!(!report(&failure("kafka.server.KafkaRequestHandler.run")).contains("compaction has stopped"));
+}
