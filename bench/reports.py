@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Rebuilds public reports of a full heap on Kafka 3.9.2, twelve in applications and eight in brokers, and says how each run ends.
+"""Rebuilds public reports of a full heap on Kafka 3.9.2, in applications and in brokers, and says how each run ends.
 
 A run without options fails, and leaves its dump and log for `weir doctor`."""
 
@@ -41,7 +41,7 @@ class Application(NamedTuple):
     outage_s: int = 0
 
 
-class BrokerLoad(NamedTuple):
+class Load(NamedTuple):
     source: str
     cause: str
     has_tls_port: bool = False
@@ -76,15 +76,24 @@ DOCTOR_APPLICATIONS = {
 ALL_APPLICATIONS = APPLICATIONS | DOCTOR_APPLICATIONS
 # Each name is an argument of BrokerLoads.java.
 BROKER_LOADS = {
-    "producers": BrokerLoad("scottkirk.dev/blog/kafka-memory", "A client creates a producer for each push, and partitions keep the state of each."),
-    "fetches": BrokerLoad("apache/kafka 7252", "Many large fetches are on the heap at once; here they are down-converted."),
-    "partitions": BrokerLoad("opensource4you/astraea 294", "The broker has too many partitions."),
-    "increase": BrokerLoad("apache/kafka 17604 and 20485", "The controller allocates the assignments of one request for millions of partitions."),
-    "job": BrokerLoad("apache/kafka 23447", "A small compressed batch has one huge record, which the broker decompresses onto the heap to validate it."),
-    "fleet": BrokerLoad("KIP-1015 and KIP-402", "The broker accepts too many TLS connections, and each has its own buffers on the heap.", has_tls_port=True),
-    "hosted": BrokerLoad("repost.aws/knowledge-center/msk-troubleshoot-elevated-heap-memory",
+    "producers": Load("scottkirk.dev/blog/kafka-memory", "A client creates a producer for each push, and partitions keep the state of each."),
+    "fetches": Load("apache/kafka 7252", "Many large fetches are on the heap at once; here they are down-converted."),
+    "partitions": Load("opensource4you/astraea 294", "The broker has too many partitions."),
+    "increase": Load("apache/kafka 17604 and 20485", "The controller allocates the assignments of one request for millions of partitions."),
+    "job": Load("apache/kafka 23447", "A small compressed batch has one huge record, which the broker decompresses onto the heap to validate it."),
+    "fleet": Load("KIP-1015 and KIP-402", "The broker accepts too many TLS connections, and each has its own buffers on the heap.", has_tls_port=True),
+    "hosted": Load("repost.aws/knowledge-center/msk-troubleshoot-elevated-heap-memory",
                          "The coordinator keeps the committed offsets of many unused consumer groups for seven days."),
-    "tools": BrokerLoad("cruise-control-for-kafka/cruise-control 1337", "Clients use random IDs, and the broker keeps quota metrics for each ID."),
+    "tools": Load("cruise-control-for-kafka/cruise-control 1337", "Clients use random IDs, and the broker keeps quota metrics for each ID."),
+}
+# Each name is an argument of Leaks.java.
+LEAKS = {
+    "uploads": Load("pinterest/secor 785", "Each file is marked with deleteOnExit, so the JDK keeps its path until the process ends."),
+    "serializer": Load("confluentinc/schema-registry 285", "A cache compares Avro schemas by identity, and each record has a newly parsed copy."),
+    "registry": Load("confluentinc/schema-registry 631", "Many subjects share a few large schemas, and each keeps its own copy of the text."),
+    "health": Load("akka/alpakka-kafka 1642", "Each health check adds a callback to a future that completes only at shutdown."),
+    "jobs": Load("apache/gobblin 802", "Each job adds a shutdown hook, which keeps its launcher after the job has ended."),
+    "logs": Load("apache/kafka 7773", "A deleted log's periodic task is never cancelled, so the scheduler keeps the log."),
 }
 
 
@@ -140,6 +149,12 @@ def run_application(name: str, broker: brokers.Broker, options: list[str], direc
     return outcome_of(process, log, began)
 
 
+def run_leak(name: str, directory: Path) -> str:
+    command, log = compiled("Leaks", directory, ["-Xmx32m", "-XX:+UseG1GC", *DUMP_AND_EXIT]), directory / "application.log"
+    with log.open("wb") as output:
+        return outcome_of(subprocess.Popen([*command, name], cwd=directory, stdout=output, stderr=output), log, time.monotonic())
+
+
 def run_broker(name: str, directory: Path) -> str:
     *java, main_class = compiled("BrokerLoads", directory, [])
     listeners = Listeners(directory, SSL="SSL")
@@ -161,14 +176,14 @@ def run_broker(name: str, directory: Path) -> str:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("directory", type=Path, help="gets a subdirectory for each report, which replaces that of an earlier run")
-    parser.add_argument("--only", choices=[*ALL_APPLICATIONS, *BROKER_LOADS], nargs="+", default=[*ALL_APPLICATIONS, *BROKER_LOADS])
+    parser.add_argument("--only", choices=[*ALL_APPLICATIONS, *BROKER_LOADS, *LEAKS], nargs="+", default=[*ALL_APPLICATIONS, *BROKER_LOADS, *LEAKS])
     parser.add_argument("--agent", nargs="?", const="memory=auto,hold=5m", metavar="OPTIONS",
                         help="runs only ten applications, with the agent (default: %(const)s)")
     measure.in_venv()
     options = parser.parse_args()
     directory = options.directory.resolve()
+    subprocess.run([SOURCES / "setup.sh"], check=True)
     if applications := [it for it in options.only if it in (APPLICATIONS if options.agent else ALL_APPLICATIONS)]:
-        subprocess.run([SOURCES / "setup.sh"], check=True)
         java_options = [agent.flag(options.agent)] if options.agent else []
         with brokers.shared(KAFKA, java_options=[FIRST_COMPILER]) as broker:
             for backlog in {ALL_APPLICATIONS[it].backlog for it in applications}:
@@ -178,6 +193,8 @@ def main() -> int:
     for name in options.only:
         if name in BROKER_LOADS and not options.agent:
             print(f"{name} ({BROKER_LOADS[name].source}): {run_broker(name, directory / name)}", flush=True)
+        if name in LEAKS and not options.agent:
+            print(f"{name} ({LEAKS[name].source}): {run_leak(name, directory / name)}", flush=True)
     return 0
 
 

@@ -16,3 +16,4 @@ fetch ParallelBatches $without_kafka io.confluent.parallelconsumer:parallel-cons
 fetch ParallelRetries $without_kafka io.confluent.parallelconsumer:parallel-consumer-core:0.5.3.1
 fetch Browser $without_kafka io.micrometer:micrometer-core:1.3.1
 fetch Visits -DexcludeGroupIds=org.slf4j,org.rocksdb org.apache.kafka:kafka-streams:3.4.0
+fetch Leaks $without_kafka org.apache.avro:avro:1.12.1
