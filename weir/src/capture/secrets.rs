@@ -118,8 +118,7 @@ fn arguments(text: &str) -> String {
 fn agent_limits(word: &str) -> Option<String> {
     let (path, options) = word.strip_prefix("-javaagent:")?.split_once('=')?;
     let jar = path.rsplit('/').next().filter(|jar| jar.starts_with("weir-") && is_name(jar))?;
-    let is_limit =
-        |option: &&str| matches!(option.split_once('='), Some(("memory" | "heap", size)) if is_name(size));
+    let is_limit = |option: &&str| matches!(option.split_once('='), Some(("memory" | "heap" | "hold", size)) if is_name(size));
     let limits: Vec<_> = options.split(',').filter(is_limit).collect();
     (!limits.is_empty()).then(|| format!("-javaagent:{jar}={}", limits.join(",")))
 }

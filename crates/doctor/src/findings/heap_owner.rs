@@ -2,7 +2,7 @@
 
 use super::client_response::{protocol_fix, wrong_protocol};
 use super::{Fix, Text, fixes, known_cause, text};
-use crate::catalog::Area;
+use crate::catalog::{Area, Side};
 use crate::causes::fetches::Fetches;
 use crate::causes::response::{Response, has_small_responses, response};
 use crate::evidence::{MemoryKind, OutOfMemory, Sign, ThreadRole};
@@ -56,7 +56,10 @@ fn with_fetches(model: &Model<'_>, cause: Text) -> Explanation {
         return Explanation::says(cause);
     }
     let lower = fixes::smaller_fetches(model, None);
-    let found = Explanation::new(cause, lower.into_iter().chain(fixes::limit_clients(model)).collect());
+    let found = Explanation::new(
+        cause,
+        lower.into_iter().chain(fixes::limit_clients(model, Some(Side::Consumer))).collect(),
+    );
     let share = arrays
         .filter(|bytes| *bytes < fetches.worst)
         .map_or(Share::worst_case(fetches.worst, fetches.is_assumed), Share::Possible);

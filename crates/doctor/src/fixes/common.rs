@@ -9,7 +9,8 @@ use crate::format::human;
 use crate::jvm_plan::{JvmPlan, JvmTerm};
 use crate::language::{Text, text};
 use crate::model::agent::{
-    WINDOW_BYTES, WINDOW_PROPERTY, WINDOWS_PER_THREAD, has_memory_option, heap_caution, window,
+    WINDOW_BYTES, WINDOW_PROPERTY, WINDOWS_PER_THREAD, has_memory_option, has_memory_size, heap_caution,
+    holds_consumers, window,
 };
 use crate::model::{Facts, Model, Transfers, option_size};
 
@@ -89,27 +90,49 @@ pub(crate) fn measure_again() -> Fix {
     Fix::new(action, false).about(CAPTURE)
 }
 
-/// The agent's one setting for an application, unless the process has it.
-pub(crate) fn limit_clients(model: &Model<'_>) -> Option<Fix> {
-    let has_failed = model.facts.failures(MemoryKind::Heap).next().is_some()
-        || model.heap.is_some_and(|it| it.is_of_failure);
-    // Attaching restarts no thread that has ended.
-    let (action, needs_restart) = match has_failed || model.has_lost_threads() {
-        true => (text!("start the JVM with {MEMORY_OPTION}=auto", "以 {MEMORY_OPTION}=auto 启动 JVM"), true),
-        false => (
+/// The agent's options for what fills an application's heap, unless the process has them. That is the buffers of the clients
+/// on one `side`, or else the records that the application keeps.
+pub(crate) fn limit_clients(model: &Model<'_>, side: Option<Side>) -> Option<Fix> {
+    let facts = model.facts;
+    let (value, is_in_force, caution) = match side {
+        Some(Side::Consumer) => (
+            "auto".to_owned(),
+            has_memory_option(facts),
             text!(
-                "run java -jar weir-agent.jar attach PID memory=auto",
-                "运行 java -jar weir-agent.jar attach PID memory=auto"
+                "fetches and polls get smaller when the limit is reached",
+                "达到上限时，拉取和 poll 会变小"
             ),
-            false,
+        ),
+        Some(Side::Producer) => (
+            format!("{}MiB", (model.max_heap()?.value / 4).div_ceil(1 << 20)),
+            has_memory_size(facts),
+            text!(
+                "send blocks for up to max.block.ms when the limit is reached; callbacks and compressors are bounded only indirectly",
+                "达到上限时，send 最多阻塞 max.block.ms；回调和压缩器只受到间接限制"
+            ),
+        ),
+        None => (
+            "auto,hold=5m".to_owned(),
+            holds_consumers(facts),
+            text!(
+                "while the heap is nearly full, the agent forces full collections and polls return no records, for up to 5 minutes; \
+                 a real leak is only delayed",
+                "堆接近占满时，agent 会强制执行 Full GC，poll 最长 5 分钟不返回记录；真正的泄漏只会被推迟"
+            ),
         ),
     };
-    let fix = Fix::new(action, needs_restart).moves(MEMORY_OPTION, To::Lower).caution(text!(
-        "all consumers and producers then share the heap that the application's own data leaves, and consumers deliver less \
-         while the heap is full; a leak is only delayed",
-        "此后所有消费者和生产者共用应用自身数据之外剩余的堆，堆占满时消费者会减少交付；泄漏只会被推迟"
-    ));
-    (!has_memory_option(model.facts)).then_some(fix)
+    let has_failed =
+        facts.failures(MemoryKind::Heap).next().is_some() || model.heap.is_some_and(|it| it.is_of_failure);
+    // Attaching restarts no thread that has ended.
+    let needs_restart = has_failed || model.has_lost_threads();
+    let action = match needs_restart {
+        true => text!("start the JVM with {MEMORY_OPTION}={value}", "以 {MEMORY_OPTION}={value} 启动 JVM"),
+        false => text!(
+            "run java -jar weir-agent.jar attach PID memory={value}",
+            "运行 java -jar weir-agent.jar attach PID memory={value}"
+        ),
+    };
+    (!is_in_force).then(|| Fix::new(action, needs_restart).moves(MEMORY_OPTION, To::Lower).caution(caution))
 }
 
 /// Advises analyzing a heap dump that the JVM writes at the next failure. Inspecting the heap with a command often comes too

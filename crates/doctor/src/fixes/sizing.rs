@@ -220,7 +220,7 @@ fn fix(model: &Model<'_>, row: &Cause, advice: &Advice, budget: &Budget<'_>) -> 
     });
     if let [(_, Amount::Auto)] = advice.settings {
         let has_client = row.side.is_some() || row.is_client || model.instances("KafkaConsumer") > 0;
-        return common::limit_clients(model).filter(|_| has_client);
+        return common::limit_clients(model, row.side).filter(|_| has_client);
     }
     let mut fix = applies.then(|| Fix::new(text_of(advice.words), advice.needs_restart))?;
     fix.caution = advice.cost.map(text_of);

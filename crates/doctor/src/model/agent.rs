@@ -16,8 +16,8 @@ pub const WINDOW_BYTES: RangeInclusive<u64> = (64 << 10)..=(64 << 20);
 pub(crate) const WINDOWS_PER_THREAD: u64 = 2;
 /// The system property in which the agent states the present soft limit of Kafka's consumers.
 const SOFT_LIMIT_PROPERTY: &str = "weir.memory.soft.bytes";
-/// In an application, `auto` is 80 % of what the application's own data leaves below 88 % of the heap.
-const MAX_AUTO_PERCENT: u64 = 70;
+/// In an application, `auto` is two thirds of the heap that the application's own data leaves.
+const MAX_AUTO_PERCENT: u64 = 67;
 
 /// The window in bytes, if it is on. `-javaagent` does not prove that, because the agent may not recognize the JDK.
 pub fn window(facts: &Facts<'_>) -> Option<Cited<u64>> {
@@ -43,9 +43,9 @@ pub fn windowed(mut plan: JvmPlan, window_bytes: Option<u64>) -> JvmPlan {
 /// Says that the window does not bound the heap, and which option does.
 pub fn heap_caution() -> Text {
     text!(
-        "the window does not bound the heap; on a broker, the agent's option memory=auto limits large requests and remote \
-         reads without a restart",
-        "窗口不限制堆内存；在 Broker 上，agent 的选项 memory=auto 可限制大请求和远程读取，无需重启"
+        "the window does not bound the heap; on a broker, the agent's option memory=auto delays the requests and remote reads \
+         that the heap could not hold, without a restart",
+        "窗口不限制堆内存；在 Broker 上，agent 的选项 memory=auto 会延迟堆无法容纳的请求和远程读取，无需重启"
     )
 }
 
@@ -65,13 +65,22 @@ fn property(facts: &Facts<'_>, name: &str) -> Option<String> {
 /// Whether the option `memory` is on. An attach leaves no flag, but its limit appears among the system properties.
 pub(crate) fn has_memory_option(facts: &Facts<'_>) -> bool {
     option(facts, "memory").is_some_and(|size| size != "off")
-        || (property(facts, SOFT_LIMIT_PROPERTY).is_some() && property(facts, CONSUMER_LIMIT).is_none())
+        || property(facts, SOFT_LIMIT_PROPERTY).is_some()
 }
 
-/// Whether the agent keeps the consumers' fetches within the heap that the application's own data leaves. It does so under any
-/// size of `memory`, but a size in the flags is taken at its word.
+/// Whether the flags give `memory` a size. Only a size limits producers.
+pub(crate) fn has_memory_size(facts: &Facts<'_>) -> bool {
+    option(facts, "memory").is_some_and(|size| !matches!(size, "auto" | "off"))
+}
+
+/// Whether the flags let the agent hold consumers while the heap is nearly full.
+pub(crate) fn holds_consumers(facts: &Facts<'_>) -> bool {
+    has_memory_option(facts) && option(facts, "hold").is_some_and(|time| time != "off")
+}
+
+/// Whether the agent keeps the consumers' fetches within the heap that the application's own data leaves.
 pub(crate) fn fetches_follow_heap(facts: &Facts<'_>) -> bool {
-    has_memory_option(facts) && option(facts, "memory").is_none_or(|size| matches!(size, "auto" | "off"))
+    (has_memory_option(facts) && !has_memory_size(facts)) || holds_consumers(facts)
 }
 
 /// Whether a broker's pools follow the heap that Kafka's own state leaves, so that they have no size to lower.
@@ -87,9 +96,7 @@ pub(crate) fn limit(facts: &Facts<'_>, setting: &str) -> Option<u64> {
         CONSUMER_LIMIT if option(facts, "memory") == Some("auto") => {
             return Some(facts.max_heap.as_ref()?.value / 100 * MAX_AUTO_PERCENT);
         }
-        CONSUMER_LIMIT => {
-            property(facts, SOFT_LIMIT_PROPERTY).or(named("memory")).or(property(facts, CONSUMER_LIMIT))?
-        }
+        CONSUMER_LIMIT => property(facts, SOFT_LIMIT_PROPERTY).or(named("memory"))?,
         _ => return None,
     };
     jvm_size(size.trim_end_matches(['i', 'B']))

@@ -75,6 +75,20 @@ fn the_option_memory_is_not_advised_if_the_flags_have_it() {
 }
 
 #[test]
+fn kept_records_need_the_option_hold() {
+    for (options, is_advised) in
+        [("", true), ("=memory=auto", true), ("=memory=auto,hold=off", true), ("=memory=1GiB,hold=1h", false)]
+    {
+        let text = report(&format!(
+            "java.lang.OutOfMemoryError: Java heap space\n\njava -Xmx1g -javaagent:weir-agent.jar{options}\n\n\
+             num #instances #bytes class name\n1: 900000 900000000 [B\n\
+             2: 900000 57600000 org.apache.kafka.clients.consumer.ConsumerRecord\nTotal 1800000 957600000\n"
+        ));
+        assert_eq!(text.contains("weir-agent.jar=memory=auto,hold=5m"), is_advised, "{text}");
+    }
+}
+
+#[test]
 fn a_client_id_in_a_captured_status_is_not_evidence() {
     let text = report(&format!("{STATUS_HEADER}  request client=java.lang.OutOfMemoryError:Metaspace\n"));
     assert!(!text.contains("critical") && !text.contains("not recognized"), "{text}");
