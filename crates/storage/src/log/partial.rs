@@ -138,7 +138,6 @@ impl Log {
         }
         writer.excess = Excess::None;
         self.index_abort(&mut writer, header, marker.as_ref(), now_ms)?;
-        self.note_gap(header);
         self.publish_batch(&mut writer, header, header.size_bytes() as u64, marker.as_ref(), now_ms, &config);
         Ok(Some(self.end_replicated(header.size_bytes(), &config, now_ms)))
     }

@@ -92,7 +92,7 @@ impl Log {
         leader_epoch: i32,
         now_ms: i64,
     ) -> Result<Replicated, StorageError> {
-        let (mut size_bytes, mut first, mut next_offset) = (0, None, 0);
+        let (mut size_bytes, mut first, mut next_offset, mut has_gap) = (0, None, 0, false);
         for batch in whole_batches(bytes) {
             let checked = header_of(batch).and_then(|header| {
                 if !has_right_crc(&header, batch) {
@@ -101,7 +101,10 @@ impl Log {
                 check_header(&header, next_offset, leader_epoch).map(|()| header)
             });
             match checked {
-                Ok(header) => (first, next_offset) = (first.or(Some(header)), header.next_offset()),
+                Ok(header) => {
+                    has_gap |= first.is_some() && header.base_offset > next_offset;
+                    (first, next_offset) = (first.or(Some(header)), header.next_offset());
+                }
                 Err(reason) if first.is_none() => return Err(self.invalid(reason)),
                 Err(_) => break,
             }
@@ -111,6 +114,9 @@ impl Log {
         let config = self.config();
         let _reserve = self.reserve_for_appends();
         let mut writer = self.begin_replicated(&first, &config, now_ms)?;
+        if has_gap {
+            self.expect_gap(&mut writer, now_ms)?;
+        }
         let mut rest = &bytes[..size_bytes];
         while !rest.is_empty() {
             rest = &rest[self.append_run(&mut writer, rest, &config, now_ms)?..];
@@ -143,6 +149,9 @@ impl Log {
                 offset: first.base_offset,
                 expected,
             });
+        }
+        if first.base_offset > expected {
+            self.expect_gap(&mut writer, now_ms)?;
         }
         // Drop any leader epoch that this broker led without writing a batch, because it may be higher than the epochs of
         // the fetched batches.
@@ -180,21 +189,17 @@ impl Log {
             let body = [IoSlice::new(batch.get(HEADER_SIZE_BYTES..).unwrap_or_default())];
             let marker = Body::Memory(&body).marker(&header)?;
             self.index_abort(writer, &header, marker.as_ref(), now_ms)?;
-            self.note_gap(&header);
             self.publish_batch(writer, &header, batch.len() as u64, marker.as_ref(), now_ms, config);
         }
         Ok(run_bytes)
     }
 
-    /// Treats the log as compacted if the batch leaves an offset gap. The leader's log may have been compacted under
-    /// settings that this broker never saw.
-    pub(super) fn note_gap(&self, header: &BatchHeader) {
-        if header.base_offset > self.log_end_offset().get() && !self.integrity.mark_compacted() {
-            let (partition, offset) = (&self.topic_partition, header.base_offset);
-            tracing::info!(%partition, offset, "the leader's offsets have a gap; treating the log as compacted");
-            // Give the log an entry in the cleaner checkpoint, which tells the next startup that gaps in its offsets are
-            // legitimate.
-            self.restore_cleaner_checkpoint(self.cleaner_checkpoint().unwrap_or(0));
+    /// Prepares for fetched batches that leave an offset gap. The leader's log may have been compacted under settings that this
+    /// broker never saw.
+    fn expect_gap(&self, writer: &mut Writer, now_ms: i64) -> Result<(), StorageError> {
+        if self.is_contiguous() {
+            tracing::info!(partition = %self.topic_partition, "the leader's offsets have a gap; treating the log as compacted");
         }
+        self.prepare_for_gaps().map_err(|error| self.note_failure(writer, "append", error, now_ms))
     }
 }

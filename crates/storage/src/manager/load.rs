@@ -135,6 +135,7 @@ impl LogManager {
             for log in opened.iter().filter(|log| Arc::ptr_eq(log.log_dir(), dir)) {
                 if let Some(offset) = cleaned.get(log.topic_partition()) {
                     log.restore_cleaner_checkpoint(*offset);
+                    log.mark_checkpointed();
                 }
             }
         }

@@ -554,3 +554,48 @@ fn a_transaction_stays_open_if_a_power_failure_takes_its_marker_but_not_the_next
     assert_eq!(clean(&log, &with_map(1000), NOW).unwrap(), 1);
     assert_eq!(consume(&log), committed);
 }
+
+/// Opens the log `t-0` below `root` with `config`, as a broker does at startup.
+fn start(root: &std::path::Path, config: &LogConfig) -> (LogManager, Arc<Log>) {
+    let manager = LogManager::lock(&Disk::new(), &[root.to_owned()], &LogManagerConfig::default()).unwrap();
+    let config = Arc::new(config.clone());
+    let claim = |_: &TopicPartition| Claim::Open { config: Arc::clone(&config), topic_id: None };
+    manager.load(&claim, NOW, &|_, _| {}).unwrap();
+    let log = manager.get_or_create(&TopicPartition::new("t", 0), None, None, config, NOW).unwrap();
+    (manager, log)
+}
+
+#[test]
+fn a_log_that_is_killed_in_its_first_compaction_keeps_its_records_under_any_policy() {
+    for is_recovery_point_stored in [false, true] {
+        let root = tempfile::tempdir().unwrap();
+        let (manager, log) = start(root.path(), &compacted(150));
+        manager.checkpoint().unwrap();
+        for _ in 0..4 {
+            put(&log, "key", Some("value"));
+            seal(&log);
+        }
+        if is_recovery_point_stored {
+            manager.checkpoint().unwrap();
+        }
+        let mut until_first_swap = |_| log.segments()[0].1 > 0;
+        let stopped =
+            log.clean(&with_map(1000), &Budget::root("cleaner", 8 << 20), NOW, &mut until_first_swap);
+        assert!(matches!(stopped, Err(CleanerError::Interrupted)));
+        drop((log, manager));
+        let (_manager, log) = start(root.path(), &LogConfig::default());
+        assert_eq!(Vec::from_iter(consume(&log).into_keys()), [1, 2, 3]);
+    }
+}
+
+#[test]
+fn a_follower_that_is_killed_after_it_copied_a_gap_keeps_its_records_under_any_policy() {
+    let (root, batch) = (tempfile::tempdir().unwrap(), Batch::new(1, 50, NOW));
+    let (manager, log) = start(root.path(), &compacted(150));
+    manager.checkpoint().unwrap();
+    let fetched = [batch.stored(0, 0), batch.stored(5, 0)].concat();
+    log.append_replicated(&fetched, 0, NOW).unwrap();
+    assert_eq!(log.segment_count(), 2);
+    drop((log, manager));
+    assert!(read_all(&start(root.path(), &LogConfig::default()).1, 0).unwrap() == fetched);
+}

@@ -66,6 +66,7 @@ impl LogDir {
             Err(StorageError::CorruptFile { .. }) => OffsetMap::new(),
             other => other?,
         };
+        // An entry that exists is written again, because the sync of an earlier attempt may have failed.
         offsets.entry(partition.clone()).or_insert(0);
         self.write_checkpoint(CLEANER_OFFSET_CHECKPOINT, offsets.iter().map(|(name, offset)| (name, *offset)))
     }

@@ -111,6 +111,8 @@ pub(crate) struct Cleaning {
     files: RecursiveRwLock<(), FILES>,
     /// The first dirty offset, or -1 if the log was never cleaned.
     checkpoint: AtomicI64,
+    /// Whether this process has made sure that the checkpoint file has an entry for the log.
+    is_checkpointed: AtomicBool,
     /// The offset up to which the last cleaner pass intended to clean. The log needs more passes until its cleaner
     /// checkpoint reaches this offset.
     target: AtomicI64,
@@ -126,6 +128,7 @@ impl Cleaning {
         Self {
             files: RecursiveRwLock::default(),
             checkpoint: AtomicI64::new(if was_cleaned { 0 } else { -1 }),
+            is_checkpointed: AtomicBool::new(false),
             target: AtomicI64::new(-1),
             truncations: AtomicU64::new(0),
             failed_ms: AtomicI64::new(-1),
@@ -156,6 +159,23 @@ impl Log {
     pub(crate) fn restore_cleaner_checkpoint(&self, offset: i64) {
         let offset = if offset > self.log_end_offset().get() { 0 } else { offset };
         self.cleaning.checkpoint.store(offset, Ordering::Release);
+    }
+
+    /// Notes that the cleaner checkpoint has an entry for the log.
+    pub(crate) fn mark_checkpointed(&self) {
+        self.cleaning.is_checkpointed.store(true, Ordering::Release);
+    }
+
+    /// Gives the log an entry in the cleaner checkpoint, durably. Call it before the log gets a gap in its offsets: the topic's
+    /// settings can change, and only that entry then tells the next startup that no records are missing.
+    pub(super) fn prepare_for_gaps(&self) -> Result<(), StorageError> {
+        if !self.cleaning.is_checkpointed.load(Ordering::Acquire) {
+            self.integrity.mark_compacted();
+            self.cleaning.checkpoint.fetch_max(0, Ordering::AcqRel);
+            self.log_dir.checkpoint_as_compacted(&self.topic_partition)?;
+            self.mark_checkpointed();
+        }
+        Ok(())
     }
 
     /// While the guard lives, segments and their indexes are not replaced. May be nested.

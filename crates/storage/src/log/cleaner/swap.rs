@@ -36,6 +36,7 @@ impl Log {
         {
             return Err(CleanerError::Interrupted);
         }
+        self.prepare_for_gaps()?;
         let swapped =
             self.stage(output).map_err(CleanerError::from).and_then(|()| self.replace(group, output));
         let renamed_indexes = match swapped {
