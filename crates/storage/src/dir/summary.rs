@@ -174,7 +174,7 @@ impl SummaryFile {
     /// Returns `None` if the directory has no summary that can be used.
     pub(crate) fn open(dir: &LogDir) -> Option<Self> {
         let path = dir.path().join(FILE_NAME);
-        let file = dir.disk().open_read(&path).ok().filter(|_| fingerprint::is_reliable(&path))?;
+        let file = dir.disk().open_read(&path).ok().filter(|_| fingerprint::is_local(&path))?;
         Some(Self { disk: dir.disk().clone(), file, path })
     }
 

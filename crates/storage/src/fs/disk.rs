@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::reserve::with_space;
-use super::{no_wait, page_cache};
+use super::{fingerprint, no_wait, page_cache};
 
 /// The most slices per system call: 1 MiB of 16 KiB chunks, in an array small enough for the stack.
 const SLICES_PER_WRITE: usize = 64;
@@ -121,6 +121,11 @@ pub trait FaultHook: Send + Sync {
 
     /// The release of Linux to assume instead of the running one, as `uname -r` prints it.
     fn kernel_release(&self) -> Option<&str> {
+        None
+    }
+
+    /// Whether to assume a local file system, or one such as FUSE, instead of the real one.
+    fn is_local_file_system(&self) -> Option<bool> {
         None
     }
 }
@@ -396,8 +401,13 @@ impl Disk {
         Ok(())
     }
 
-    /// Whether [`Self::sync_file_system`] fails if data could not be written. Before Linux 5.8 it succeeds regardless.
-    pub(crate) fn reports_file_system_errors(&self) -> bool {
+    /// Whether a successful [`Self::sync_file_system`] proves that the files at `path` are durable. Before Linux 5.8 it
+    /// reports no errors, and it need not reach the server of a FUSE or network file system.
+    pub(crate) fn can_sync_file_system(&self, path: &Path) -> bool {
+        let assumed = self.hook.as_ref().and_then(|hook| hook.is_local_file_system());
+        if !assumed.unwrap_or_else(|| fingerprint::is_local(path)) {
+            return false;
+        }
         let running = rustix::system::uname();
         let assumed = self.hook.as_ref().and_then(|hook| hook.kernel_release());
         let release = assumed.or(running.release().to_str().ok()).unwrap_or_default();

@@ -17,8 +17,8 @@ use siphasher::sip::SipHasher13;
 const LOCAL_FILE_SYSTEMS: [u32; 7] =
     [0xEF53, 0x5846_5342, 0x9123_683E, 0x2FC1_2FC1, 0xF2F5_2010, 0x0102_1994, 0x794C_7630];
 
-/// Whether the file system of `path` is known to keep exact change times.
-pub(crate) fn is_reliable(path: &Path) -> bool {
+/// Whether the file system of `path` is known to be local, and so to keep exact change times.
+pub(crate) fn is_local(path: &Path) -> bool {
     rustix::fs::statfs(path).is_ok_and(|stat| LOCAL_FILE_SYSTEMS.contains(&(stat.f_type as u32)))
 }
 
@@ -79,6 +79,6 @@ mod tests {
 
     #[test]
     fn an_unknown_file_system_is_not_trusted() {
-        assert!(!is_reliable(Path::new("/proc")));
+        assert!(!is_local(Path::new("/proc")));
     }
 }

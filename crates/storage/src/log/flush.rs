@@ -223,7 +223,7 @@ impl Log {
                     self.sync_and_measure(&segments)
                         .map_err(|error| self.note_failed_sync(&mut writer, error, now_ms))?;
                     let failed = |error: io::Error| self.io_error("sync", active.base_offset, error);
-                    // Not simulated: the `syncfs` of a shutdown covers both, but reports no error before Linux 5.8.
+                    // Not simulated: the `syncfs` of a shutdown covers both, but is not reliable everywhere.
                     active.offset_index.0.sync(place).map_err(failed)?;
                     active.time_index.0.sync(place).map_err(failed)?;
                 }

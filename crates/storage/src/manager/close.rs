@@ -13,7 +13,7 @@ use crate::error::{IoContext, StorageError};
 use crate::fs::reserve::{CLOSE_BYTES, Need};
 use crate::log::Log;
 
-/// With more logs to sync than this, a clean shutdown syncs the file system as a whole, if the kernel reports errors of that.
+/// With more logs to sync than this, a clean shutdown syncs the file system as a whole, where that is reliable.
 const SYNC_ONE_BY_ONE: usize = 16;
 
 impl LogManager {
@@ -68,7 +68,7 @@ impl LogManager {
         now_ms: i64,
     ) -> Result<bool, StorageError> {
         let to_sync = logs.iter().filter(|log| log.must_sync_to_close()).count();
-        let one_by_one = to_sync <= SYNC_ONE_BY_ONE || !dir.disk().reports_file_system_errors();
+        let one_by_one = to_sync <= SYNC_ONE_BY_ONE || !dir.disk().can_sync_file_system(dir.path());
         let failure = Mutex::new(None);
         // Use the reserved disk space for closing logs only if it is enough for all of them. Otherwise leave it to the next
         // startup.

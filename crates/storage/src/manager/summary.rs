@@ -34,7 +34,7 @@ pub(super) fn describes_directory(entry: &Located, path: &Path) -> bool {
 
 /// Replaces the summary of a directory whose logs are closed and synced. A failure only slows down the next startup.
 pub(super) fn write_summary(dir: &LogDir, logs: &[Arc<Log>], threads: usize) {
-    let is_useful = logs.len() >= MIN_SUMMARIZED_LOGS && fingerprint::is_reliable(dir.path());
+    let is_useful = logs.len() >= MIN_SUMMARIZED_LOGS && fingerprint::is_local(dir.path());
     let written = if !is_useful || dir.is_nearly_full() {
         summary::remove(dir)
     } else {

@@ -830,9 +830,9 @@ fn a_log_that_is_opened_late_lowers_checkpoints_beyond_its_end() {
 }
 
 #[test]
-fn a_shutdown_syncs_each_of_many_logs_if_syncfs_reports_no_errors() {
-    /// A disk on this release of Linux that cannot write one log back.
-    struct Kernel(&'static str);
+fn a_shutdown_syncs_each_of_many_logs_if_syncfs_proves_nothing() {
+    /// A disk that cannot write one log back, on this release of Linux and a file system that may be local.
+    struct Kernel(&'static str, bool);
     impl FaultHook for Kernel {
         fn before(&self, attempt: &Attempt<'_>) -> Verdict {
             let fails = attempt.op == Op::Sync && attempt.path.ends_with("t-7/00000000000000000000.log");
@@ -842,11 +842,20 @@ fn a_shutdown_syncs_each_of_many_logs_if_syncfs_reports_no_errors() {
         fn kernel_release(&self) -> Option<&str> {
             Some(self.0)
         }
+
+        fn is_local_file_system(&self) -> Option<bool> {
+            Some(self.1)
+        }
     }
-    for (release, trusts_syncfs) in
-        [("4.18.0-553.el8", false), ("5.7.19", false), ("5.10.0", true), ("6.1-rc1", true)]
-    {
-        let (root, disk) = (tempfile::tempdir().unwrap(), Disk::with_hook(Arc::new(Kernel(release))));
+    for (release, is_local, trusts_syncfs) in [
+        ("4.18.0-553.el8", true, false),
+        ("5.7.19", true, false),
+        ("5.10.0", true, true),
+        ("6.1-rc1", true, true),
+        ("6.12.0", false, false),
+    ] {
+        let (root, disk) =
+            (tempfile::tempdir().unwrap(), Disk::with_hook(Arc::new(Kernel(release, is_local))));
         let manager = LogManager::lock(&disk, &paths(root.path(), 1), &config()).unwrap();
         for partition in 0..17 {
             Batch::new(1, 20, NOW).append(&create(&manager, &name("t", partition))).unwrap();
