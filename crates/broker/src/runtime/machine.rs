@@ -184,6 +184,7 @@ pub(crate) fn missing_mount(path: &Path) -> Option<PathBuf> {
 }
 
 fn missing_mount_in(fstab: &str, mounted: &str, path: &Path) -> Option<PathBuf> {
+    let path = without_links(path);
     let mounted: Vec<PathBuf> =
         mounted.lines().filter_map(|line| line.split_whitespace().nth(4)).map(unescaped).collect();
     fstab
@@ -191,8 +192,31 @@ fn missing_mount_in(fstab: &str, mounted: &str, path: &Path) -> Option<PathBuf> 
         .filter(|line| !line.trim_start().starts_with('#'))
         .filter_map(|line| line.split_whitespace().nth(1))
         .map(unescaped)
-        .filter(|point| point.is_absolute() && point.parent().is_some() && path.starts_with(point))
-        .find(|point| !mounted.contains(point))
+        // A mounted file system is not accessed, because its server may not respond.
+        .filter(|point| point.is_absolute() && !mounted.contains(point))
+        .map(|point| without_links(&point))
+        .find(|point| point.parent().is_some() && path.starts_with(point) && !mounted.contains(point))
+}
+
+/// Resolves the symbolic links in an absolute path whose end need not exist. A link into an unmounted volume dangles.
+fn without_links(path: &Path) -> PathBuf {
+    /// Linux follows no more links in one path.
+    const MAX_LINKS: usize = 40;
+    let follow = |path: &PathBuf| {
+        path.ancestors().find_map(|link| {
+            Some(
+                link.parent()?
+                    .join(link.read_link().ok()?)
+                    .join(path.strip_prefix(link).ok()?)
+                    .components()
+                    .collect(),
+            )
+        })
+    };
+    let path =
+        std::iter::successors(Some(path.to_owned()), follow).take(MAX_LINKS).last().unwrap_or_default();
+    let normalize = |part: &Path| Some(part.canonicalize().ok()?.join(path.strip_prefix(part).ok()?));
+    path.ancestors().find_map(normalize).map_or_else(|| path.clone(), |it| it.components().collect())
 }
 
 /// Decodes a path from `/etc/fstab` or the kernel's mount table, in which a field separator is written as `\\` and three
@@ -233,6 +257,23 @@ mod tests {
         let all = format!("{root}{disk}");
         for path in ["/mnt/disk/kafka/logs", "/mnt/two words/a"] {
             assert_eq!(missing(&all, path), None, "{path}");
+        }
+    }
+
+    #[test]
+    fn a_symbolic_link_neither_hides_a_missing_mount_nor_invents_one() {
+        let scratch = tempfile::tempdir().unwrap();
+        let root = scratch.path().canonicalize().unwrap();
+        let (volume, link) = (root.join("volume"), root.join("link"));
+        std::fs::create_dir(&volume).unwrap();
+        std::os::unix::fs::symlink(&volume, &link).unwrap();
+        let mounted = format!("30 22 8:17 / {} rw - ext4 /dev/sdb1 rw\n", volume.display());
+        let dangling = root.join("dangling");
+        std::os::unix::fs::symlink("volume/inside", &dangling).unwrap();
+        for (point, path) in [(&volume, &link), (&link, &volume), (&link, &link), (&volume, &dangling)] {
+            let fstab = format!("/dev/sdb1 {} ext4 nofail 0 2\n", point.display());
+            assert_eq!(missing_mount_in(&fstab, "", &path.join("kafka/data")), Some(volume.clone()));
+            assert_eq!(missing_mount_in(&fstab, &mounted, &path.join("kafka/data")), None);
         }
     }
 
