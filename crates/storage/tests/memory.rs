@@ -11,10 +11,10 @@ use std::alloc::System;
 use std::io::IoSlice;
 use std::sync::Arc;
 
-use weir_budget::CountingAllocator;
+use weir_budget::{Budget, CountingAllocator};
 use weir_storage::disk::{Disk, Op};
 use weir_storage::faults::{EIO, Faults};
-use weir_storage::{Isolation, LogConfig, LogManager, Scrubber, StorageError};
+use weir_storage::{CleanerConfig, Isolation, LogConfig, LogManager, Scrubber, StorageError};
 use weir_testkit::WithoutHarness;
 
 use budgeted::{Budgeted, log, log_with, produce};
@@ -32,8 +32,12 @@ const WINDOWS_BYTES: u64 = 192 << 10;
 fn memory_stays_within_the_leases_and_fixed_windows() {
     weir_testkit::count_own_allocations!();
     let batch = Batch::new(1, 20 << 20, NOW);
-    let scenarios: [(&str, &dyn Fn()); 3] =
-        [("producers", &producers), ("segments", &segments), ("large batch", &|| large_batch(&batch))];
+    let scenarios: [(&str, &dyn Fn()); 4] = [
+        ("producers", &producers),
+        ("aborts", &aborts),
+        ("segments", &segments),
+        ("large batch", &|| large_batch(&batch)),
+    ];
     for (name, scenario) in scenarios {
         let before = weir_budget::allocated_bytes();
         weir_budget::reset_peaks();
@@ -86,6 +90,35 @@ fn producers() {
         assert_eq!(manager.shared().producer_ids.used(), 20_000);
         manager.close(0, NOW).unwrap();
     }
+}
+
+fn aborts() {
+    const COUNT: i32 = 20_000;
+    let mut home = Budgeted::new(10, 100);
+    let manager = home.start(NOW).unwrap();
+    let (first, marker) = (log(&manager, 0), Batch::marker(1, 0, false, 0));
+    // One transaction stays open beside all others.
+    Batch::transactional(1, 2, 0, 0).append(&first).unwrap();
+    for sequence in 0..COUNT {
+        Batch::transactional(1, 1, 0, sequence).append(&first).unwrap();
+        marker.append(&first).unwrap();
+    }
+    scrub(&manager);
+    let index = first.dir().join("00000000000000000000.txnindex");
+    drop((first, manager));
+    // Recovery rebuilds the index, with a high watermark of 0.
+    std::fs::write(&index, b"corrupt").unwrap();
+    home.is_replicated = true;
+    let manager = home.start(NOW).unwrap();
+    let log = log(&manager, 0);
+    assert_eq!(std::fs::metadata(&index).unwrap().len(), 34 * COUNT as u64);
+    log.truncate_to(i64::from(2 * COUNT - 1), NOW).unwrap();
+    Batch::marker(2, 0, true, 0).append(&log).unwrap();
+    log.roll(NOW).and_then(|()| log.flush(NOW)).unwrap();
+    log.advance_high_watermark(i64::MAX);
+    let cleaned =
+        log.clean(&CleanerConfig::default(), &Budget::root("cleaner", 1 << 20), NOW, &mut |_| true).unwrap();
+    assert!(cleaned.retained_bytes < cleaned.read_bytes);
 }
 
 fn segments() {

@@ -318,16 +318,19 @@ impl Partition {
     }
 
     /// Locates up to `max_bytes` of records from `offset`. With `min_one_batch`, the first batch may exceed the limit.
+    /// `max_aborted` is that of [`Log::read_committed`].
     pub(crate) fn read(
         &self,
         offset: i64,
         max_bytes: u32,
         min_one_batch: bool,
         isolation: Isolation,
+        max_aborted: usize,
     ) -> Result<PartitionRead, StorageError> {
         let read = match isolation {
             Isolation::LogEnd => self.log.read_for_follower(offset, max_bytes, min_one_batch)?,
-            _ => self.log.read(offset, max_bytes, min_one_batch, isolation)?,
+            Isolation::Committed => self.log.read_committed(offset, max_bytes, min_one_batch, max_aborted)?,
+            Isolation::HighWatermark => self.log.read(offset, max_bytes, min_one_batch, isolation)?,
         };
         Ok(PartitionRead {
             records: read.range.filter(|range| range.length > 0).map(|range| {

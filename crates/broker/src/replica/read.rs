@@ -24,6 +24,8 @@ use crate::telemetry::metrics::{Metrics, Traffic};
 
 /// Memory of an aborted transaction in a response: as it was read, and encoded.
 const ABORTED_BYTES: usize = 64;
+/// A partition's records end after this many aborted transactions. A fetch of 1 MiB cannot hold as many.
+const MAX_ABORTED: usize = 8192;
 
 /// The maximum number of partitions in one response of an incremental session. The others follow in later responses.
 pub(crate) const MAX_INCREMENTAL_RESULTS: usize = 1000;
@@ -81,11 +83,12 @@ struct Lookup {
     max_bytes: u32,
     min_one_batch: bool,
     isolation: Isolation,
+    max_aborted: usize,
 }
 
 impl Lookup {
     fn run(self, partition: &Partition) -> Result<PartitionRead, StorageError> {
-        partition.read(self.offset, self.max_bytes, self.min_one_batch, self.isolation)
+        partition.read(self.offset, self.max_bytes, self.min_one_batch, self.isolation, self.max_aborted)
     }
 }
 
@@ -376,7 +379,15 @@ impl FetchPlan {
             return PartitionFetch::of(wanted, partition);
         }
         let max_bytes = (wanted.max_bytes.max(0) as u64).min(left) as u32;
-        let lookup = Lookup { offset: wanted.fetch_offset, max_bytes, min_one_batch: first, isolation };
+        let max_aborted = match isolation {
+            // Half of the free memory is left to other fetches, and to the transactions that overlap the end of the records.
+            Isolation::Committed => {
+                MAX_ABORTED.min(self.lease.budget().available() as usize / ABORTED_BYTES / 2)
+            }
+            _ => 0,
+        };
+        let lookup =
+            Lookup { offset: wanted.fetch_offset, max_bytes, min_one_batch: first, isolation, max_aborted };
         let (mut result, epoch) = (PartitionFetch::of(wanted, partition), partition.leader_epoch());
         match partition.log().if_cached(|| lookup.run(partition)) {
             Some(local) => self.complete(&mut result, sources, params, (partition, lookup), local),
@@ -436,7 +447,7 @@ impl FetchPlan {
         local: Result<PartitionRead, StorageError>,
     ) {
         let FetchParams { connection, read_committed, .. } = *params;
-        let Lookup { offset, max_bytes, min_one_batch, isolation } = lookup;
+        let Lookup { offset, max_bytes, min_one_batch, isolation, .. } = lookup;
         // Check this after the local read, because local retention may delete the segment during that read.
         let read = match remote.zip(partition.remote_holding(offset)) {
             Some(_) if isolation == Isolation::LogEnd => {

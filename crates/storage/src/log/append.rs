@@ -240,8 +240,10 @@ impl Log {
         let Some(aborted) = marker.and_then(|marker| writer.producers.aborted_by(header, marker)) else {
             return Ok(());
         };
-        self.may_have_aborted.store(true, Ordering::Release);
-        let appended = transaction_index::append(self.place(writer.active.base_offset), &aborted);
+        let base_offset = writer.active.base_offset;
+        let expected = self.aborts.entry_count(base_offset).saturating_add(1);
+        let appended = transaction_index::append(self.place(base_offset), &aborted)
+            .inspect(|()| self.aborts.update_entry_count(base_offset, |known| known.max(expected)));
         self.unsynced.mark_aborted(aborted.last_offset);
         appended.map_err(|error| {
             writer.excess = Excess::Torn;

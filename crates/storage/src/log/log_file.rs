@@ -5,7 +5,6 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use crate::dir::partition_metadata::{self, PARTITION_METADATA};
 use crate::error::{IoContext, StorageError};
@@ -147,8 +146,7 @@ impl Log {
             SegmentFile::TransactionIndex => {
                 // Recovery does not look for aborted transactions below the recovery point, so one that a power
                 // failure took from the index would count as committed.
-                if !is_active || (self.unsynced.has_aborts() && self.may_have_aborted.load(Ordering::Acquire))
-                {
+                if !is_active || (self.unsynced.has_aborts() && self.aborts.has_indexes()) {
                     disk.sync_if_present(&place.path(TXN_INDEX_SUFFIX))?;
                 }
             }

@@ -1,4 +1,4 @@
-//! Log maintenance: DeleteRecords, retention, producer expiration and rebuilding a transaction index.
+//! Log maintenance: DeleteRecords, retention and producer expiration.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,14 +10,11 @@ use crate::log::log_file::LogFile;
 use crate::log::tiered::Tiering;
 use crate::log::{Log, Writer};
 use crate::offsets::LogStartOffset;
-use crate::producer::loader::ProducerLoader;
-use crate::producer::quota::ProducerIdQuota;
 use crate::producer::snapshot;
-use crate::producer::state::ProducerState;
 use crate::segment::offset_index::INDEX_SUFFIX;
 use crate::segment::quota::RollReason;
 use crate::segment::time_index::TIME_INDEX_SUFFIX;
-use crate::segment::transaction_index::{self, AbortedTxn, TXN_INDEX_SUFFIX};
+use crate::segment::transaction_index::TXN_INDEX_SUFFIX;
 use crate::segment::{LOG_SUFFIX, Segment};
 
 /// How long an idle log keeps its preallocated space.
@@ -359,6 +356,7 @@ impl Log {
             let path = place.path(suffix);
             disk.remove_file(&path).context("remove", &path)?;
         }
+        self.aborts.update_entry_count(segment.base_offset, |_| 0);
         self.integrity.retain_damages(|damage| damage.segment_base_offset != segment.base_offset);
         Ok(())
     }
@@ -375,66 +373,5 @@ impl Log {
         if now_ms.saturating_sub(self.last_append_ms.load(Ordering::Relaxed)) >= idle_ms {
             self.recent.lock().shrink();
         }
-    }
-
-    /// Rebuilds the transaction index of a segment from the markers in the log. The log is read without the writer's
-    /// lock; what is appended meanwhile is in the file already.
-    pub(crate) fn rebuild_transaction_index(
-        &self,
-        segment: &Segment,
-        reason: &str,
-    ) -> Result<(), StorageError> {
-        let place = self.place(segment.base_offset);
-        let path = place.path(TXN_INDEX_SUFFIX);
-        tracing::warn!(path = %path.display(), reason, "rebuilding the transaction index from the log");
-        count(&self.shared.counters.files_rebuilt, 1);
-        let mut snapshots = self.writer.lock().snapshots.clone();
-        let end = self.log_end_offset().get();
-        let mut found = self.transactions_from_log(segment, end, &mut snapshots)?;
-        let writer = self.writer.lock();
-        self.ensure_in_service(&writer)?;
-        match transaction_index::read(place) {
-            Ok(stored) => found.extend(stored.into_iter().filter(|entry| entry.last_offset >= end)),
-            Err(StorageError::CorruptFile { .. }) if self.log_end_offset().get() > end => {
-                let end = self.log_end_offset().get();
-                found = self.transactions_from_log(segment, end, &mut writer.snapshots.clone())?;
-            }
-            Err(StorageError::CorruptFile { .. }) => {}
-            Err(error) => return Err(error),
-        }
-        if !found.is_empty() {
-            self.may_have_aborted.store(true, Ordering::Release);
-        }
-        transaction_index::replace(place, &found)
-    }
-
-    /// The aborted transactions whose markers are in `segment` and below `end`, found in the log itself.
-    pub(crate) fn transactions_from_log(
-        &self,
-        segment: &Segment,
-        end: i64,
-        snapshots: &mut Vec<i64>,
-    ) -> Result<Vec<AbortedTxn>, StorageError> {
-        let segments = self.all_segments();
-        let next_base =
-            segments.iter().map(|other| other.base_offset).find(|base| *base > segment.base_offset);
-        let end = end.min(next_base.unwrap_or(i64::MAX));
-        // Use a limit of zero producer ids, so that the replay remembers only producers with open transactions.
-        let mut state = ProducerState::new(ProducerIdQuota::new(0));
-        let loader = ProducerLoader {
-            handles: &self.shared.handles,
-            counters: &self.shared.counters,
-            dir: &self.dir,
-            segments: &segments,
-            now_ms: 0,
-            high_watermark: i64::MAX,
-        };
-        let mut found = Vec::new();
-        loader.load(&mut state, snapshots, end, segment.base_offset, &mut |base, txn| {
-            if base == segment.base_offset {
-                found.push(txn);
-            }
-        })?;
-        Ok(found)
     }
 }

@@ -16,6 +16,7 @@
 //! A new topic can reuse the file paths of a deleted one. A closed log therefore opens no file (`HandleSlot::retire`),
 //! and files are removed under the removal lock of `Lifecycle`.
 
+mod aborted;
 pub(crate) mod append;
 mod body;
 pub(crate) mod cleaner;
@@ -45,7 +46,7 @@ mod watermark;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64};
+use std::sync::atomic::AtomicI64;
 use std::time::Duration;
 
 use weir_protocol::wire::Uuid;
@@ -60,14 +61,14 @@ use crate::fs::preallocation::{Preallocation, RoomQuota};
 use crate::log::leader_epoch::LeaderEpochs;
 use crate::log::partial::Excess;
 use crate::log::recent::RecentBatches;
-use crate::log::state::{Integrity, Lifecycle, Offsets, SegmentList, Unsynced};
+use crate::log::state::{Aborts, Integrity, Lifecycle, Offsets, SegmentList, Unsynced};
 use crate::offsets::{HighWatermark, LastStableOffset, LogEndOffset, LogStartOffset, RecoveryPoint};
 use crate::producer::quota::ProducerIdQuota;
 use crate::producer::state::{ActiveProducer, ProducerState};
 use crate::segment::index_file::Place;
 use crate::segment::quota::{SegmentAccount, SegmentQuota};
 use crate::segment::{IndexBuilder, Segment};
-use crate::sync::rank::{RECENT_BATCHES, SHORTENING, SPOOL_COPY, WRITER};
+use crate::sync::rank::{ABORTS_REBUILD, RECENT_BATCHES, SHORTENING, SPOOL_COPY, WRITER};
 use crate::sync::{Mutex, RwLock};
 use crate::topic_partition::TopicPartition;
 
@@ -211,9 +212,9 @@ pub struct Log {
     spool_copy: Mutex<(), SPOOL_COPY>,
     /// Keeps a truncation from shortening a segment whose batches a flush is verifying.
     shortening: Mutex<(), SHORTENING>,
-    /// Whether any segment of the log may have a transaction index. If so, `read_committed` reads must look for aborted
-    /// transactions.
-    may_have_aborted: AtomicBool,
+    aborts: Aborts,
+    /// Held while a transaction index is rebuilt, because all rebuilds of it use one temporary file.
+    aborts_rebuild: Mutex<(), ABORTS_REBUILD>,
     last_append_ms: AtomicI64,
     segment_account: Arc<SegmentAccount>,
     origin: recovery::summarized::Origin,
@@ -466,6 +467,7 @@ impl Log {
             + segments
             + writer
             + epochs
+            + self.aborts.memory_bytes()
             + self.recent.lock().memory_bytes()
     }
 

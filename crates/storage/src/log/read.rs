@@ -6,7 +6,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use crate::counters::count;
 use crate::error::StorageError;
@@ -15,10 +14,10 @@ use crate::fs::no_wait;
 use crate::log::{Damage, Log};
 use crate::offsets::{HighWatermark, LastStableOffset, LogEndOffset, LogStartOffset};
 use crate::segment::scan::{LOOKUP_WINDOW_BYTES, Scanner, StoredBatch};
-use crate::segment::transaction_index::{self, AbortedTxn};
+use crate::segment::transaction_index::AbortedTxn;
 use crate::segment::{Find, FindError, LOG_SUFFIX, Segment};
 
-/// A read that overlaps more aborted transactions than this is shortened.
+/// The `max_aborted` of [`Log::read`].
 const MAX_ABORTED: usize = 1000;
 /// From this batch size on, sending a partial batch costs more than finding the batch's start in the index.
 const LARGE_BATCH_BYTES: u64 = 32 * 1024;
@@ -76,7 +75,7 @@ pub struct LogRead {
     /// batch is larger than `max_bytes` and `min_one_batch` is false.
     pub range: Option<FileRange>,
     /// The bytes after `range` that would fit in `max_bytes` but are left out, because they are only the start of a large
-    /// batch. A reader would drop that partial batch and fetch it again.
+    /// batch, which a reader would drop and fetch again, or because `aborted` is full.
     pub withheld_bytes: u32,
     /// The base offset of the first batch, or the requested offset if there is no batch.
     pub base_offset: i64,
@@ -118,7 +117,7 @@ impl Log {
     }
 
     /// Fails a lookup under [`Self::if_cached`], which must not wait for the disk, before it would scan or repair `segment`.
-    fn may_block(&self, segment: &Segment) -> Result<(), StorageError> {
+    pub(super) fn may_block(&self, segment: &Segment) -> Result<(), StorageError> {
         no_wait::may_block().map_err(|error| self.io_error("read", segment.base_offset, error))
     }
 
@@ -134,7 +133,23 @@ impl Log {
         min_one_batch: bool,
         isolation: Isolation,
     ) -> Result<LogRead, StorageError> {
-        self.retry_on_removal(|| self.read_once(offset, max_bytes, min_one_batch, isolation))
+        self.retry_on_removal(|| self.read_once(offset, max_bytes, min_one_batch, isolation, MAX_ABORTED))
+    }
+
+    /// [`Self::read`] up to the last stable offset. The records end after the marker of the `max_aborted`-th aborted transaction.
+    ///
+    /// # Errors
+    /// As [`Self::read`].
+    pub fn read_committed(
+        &self,
+        offset: i64,
+        max_bytes: u32,
+        min_one_batch: bool,
+        max_aborted: usize,
+    ) -> Result<LogRead, StorageError> {
+        self.retry_on_removal(|| {
+            self.read_once(offset, max_bytes, min_one_batch, Isolation::Committed, max_aborted)
+        })
     }
 
     /// [`Self::read`] for a follower, up to the log end. Where a segment or its end is missing, it reports that and continues
@@ -164,6 +179,7 @@ impl Log {
         max_bytes: u32,
         min_one_batch: bool,
         isolation: Isolation,
+        max_aborted: usize,
     ) -> Result<LogRead, StorageError> {
         // Load the log's offsets before the segment sizes, so that everything below those offsets is completely written.
         let mut log_end_offset = self.log_end_offset();
@@ -228,18 +244,23 @@ impl Log {
             read.withheld_bytes = self.cut_batch_bytes(&segment, found, length).unwrap_or(0);
             length -= read.withheld_bytes;
         }
-        if isolation == Isolation::Committed && self.may_have_aborted.load(Ordering::Acquire) {
-            let to =
-                self.offset_bound_at(&segment, found.position + u64::from(length)).unwrap_or(segment_end);
-            read.aborted = self.aborted_transactions_at_most(found.base_offset, to, MAX_ABORTED)?;
-            if read.aborted.len() >= MAX_ABORTED {
-                // With too many aborted transactions, return only the first batch. At most one aborted transaction per
-                // producer can overlap it.
-                length = length.min(u32::try_from(found.size_bytes).unwrap_or(u32::MAX));
-                let to =
-                    self.offset_bound_at(&segment, found.position + u64::from(length)).unwrap_or(segment_end);
-                read.aborted = self.aborted_transactions_at_most(found.base_offset, to, usize::MAX)?;
+        if isolation == Isolation::Committed && self.aborts.has_indexes() {
+            let to = self
+                .offset_bound_at(&segment, found.position + u64::from(length))
+                .unwrap_or(segment_end)
+                .min(bound);
+            let listed_end;
+            (read.aborted, listed_end) = self.aborted_in(found.base_offset..to, max_aborted)?;
+            if listed_end < to {
+                let listed =
+                    self.end_of_batch(&segment, listed_end - 1, size)?.saturating_sub(found.position);
+                let unlisted = u64::from(length).saturating_sub(listed.max(found.size_bytes)) as u32;
+                (length, read.withheld_bytes) = (length - unlisted, read.withheld_bytes + unlisted);
             }
+        }
+        if isolation == Isolation::Committed && offset < self.local_start_offset() {
+            // Retention may have deleted a transaction index before it was read.
+            return Err(self.out_of_range(offset));
         }
         read.range = Some(FileRange { file, position: found.position, length });
         Ok(read)
@@ -520,54 +541,5 @@ impl Log {
                 },
             }
         }
-    }
-
-    /// The aborted transactions that a `read_committed` reader of the offsets from `from` to below `to` must know.
-    ///
-    /// # Errors
-    /// [`StorageError::Io`]; a corrupt transaction index is rebuilt first.
-    pub fn aborted_transactions(&self, from: i64, to: i64) -> Result<Vec<AbortedTxn>, StorageError> {
-        let _no_truncation = self.segments.truncations().read();
-        let _no_swap = self.pin_files();
-        self.aborted_transactions_at_most(from, to, usize::MAX)
-    }
-
-    /// Lists aborted transactions like [`Self::aborted_transactions`], but returns at most `most` of them.
-    fn aborted_transactions_at_most(
-        &self,
-        from: i64,
-        to: i64,
-        most: usize,
-    ) -> Result<Vec<AbortedTxn>, StorageError> {
-        let segments = self.all_segments();
-        let first = segments.partition_point(|segment| segment.base_offset <= from).saturating_sub(1);
-        let mut aborted = Vec::new();
-        for segment in segments.get(first..).unwrap_or_default() {
-            let place = self.place(segment.base_offset);
-            let before = aborted.len();
-            let mut done = false;
-            let mut look = || {
-                aborted.truncate(before);
-                transaction_index::scan(place, |entry| {
-                    if entry.last_offset >= from && entry.first_offset < to {
-                        aborted.push(*entry);
-                    }
-                    done = entry.last_stable_offset >= to || aborted.len() >= most;
-                    !done
-                })
-            };
-            match look() {
-                Err(StorageError::CorruptFile { reason, .. }) => {
-                    self.may_block(segment)?;
-                    self.rebuild_transaction_index(segment, &reason)?;
-                    look()?;
-                }
-                other => other?,
-            }
-            if done {
-                break;
-            }
-        }
-        Ok(aborted)
     }
 }

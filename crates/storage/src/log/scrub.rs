@@ -9,7 +9,6 @@
 //! reads would never be finished.
 
 use std::panic::AssertUnwindSafe;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use crate::counters::count;
@@ -19,7 +18,6 @@ use crate::log::{Damage, Log};
 use crate::segment::index_file::Place;
 use crate::segment::offset_index::{OFFSET_ENTRY_BYTES, OffsetPosition};
 use crate::segment::scan::{SCAN_WINDOW_BYTES, ScanError, Scanner, StoredBatch};
-use crate::segment::transaction_index;
 use crate::segment::{LONGEST_WALK_BYTES, Segment};
 use crate::topic_partition::TopicPartition;
 
@@ -335,30 +333,13 @@ impl Scrubber {
         segment: &Segment,
         report: &mut ScrubReport,
     ) -> Result<(), StorageError> {
-        if !self.cursor.saw_marker && !log.may_have_aborted.load(Ordering::Acquire) {
-            return Ok(());
+        let base_offset = segment.base_offset;
+        if self.cursor.saw_marker || log.aborts.next_indexed(base_offset) == Some(base_offset) {
+            // A compacted log may have lost the batches that its index was derived from, so it is not compared.
+            let compares = log.cleaner_checkpoint().is_none();
+            report.rebuilt +=
+                usize::from(log.check_transaction_index(segment, self.cursor.expected, compares)?);
         }
-        let end = self.cursor.expected;
-        let stored = transaction_index::read(log.place(segment.base_offset));
-        let reason = match stored {
-            Ok(entries) if entries.is_empty() && !self.cursor.saw_marker => return Ok(()),
-            // Skip the comparison for a compacted log, which may have lost the batches that the transaction index was
-            // derived from. The cleaner notices a missing entry.
-            Ok(_) if log.cleaner_checkpoint().is_some() => return Ok(()),
-            Ok(mut entries) => {
-                // Ignore aborted transactions after the scrubbed range, because the active segment may have grown since.
-                entries.retain(|entry| entry.last_offset < end);
-                let mut snapshots = log.writer.lock().snapshots.clone();
-                if entries == log.transactions_from_log(segment, end, &mut snapshots)? {
-                    return Ok(());
-                }
-                "it does not match the transaction markers in the log".to_owned()
-            }
-            Err(StorageError::CorruptFile { reason, .. }) => reason,
-            Err(error) => return Err(error),
-        };
-        log.rebuild_transaction_index(segment, &reason)?;
-        report.rebuilt += 1;
         Ok(())
     }
 }

@@ -186,7 +186,7 @@ impl Log {
         // Look up each of the segment's three indexes before the copy to remote storage, because a lookup rebuilds an index
         // that is missing or corrupt.
         let (timestamp, _) = self.max_timestamp_of(&segment)?;
-        self.check_transaction_index(&segment)?;
+        self.check_transaction_index(&segment, next_offset, false)?;
         self.find_in(&segment, next_offset - 1, segment.size_bytes())?;
         let path = place.path(LOG_SUFFIX);
         let max_timestamp_ms =
@@ -254,13 +254,6 @@ impl Log {
         // Not simulated: no flush covers a snapshot below the recovery point that was rebuilt, or that Kafka wrote.
         disk.sync_data(&file, &path).context("sync", &path)?;
         Ok(file)
-    }
-
-    fn check_transaction_index(&self, segment: &Segment) -> Result<(), StorageError> {
-        match crate::segment::transaction_index::scan(self.place(segment.base_offset), |_| true) {
-            Err(StorageError::CorruptFile { reason, .. }) => self.rebuild_transaction_index(segment, &reason),
-            scanned => scanned,
-        }
     }
 
     /// Adds the leader epochs of the log's remote segments, oldest first, before the epochs that the log knows. This is

@@ -20,7 +20,6 @@ use crate::producer::loader::ProducerLoader;
 use crate::segment::quota::RollReason;
 use crate::segment::scan::LOOKUP_WINDOW_BYTES;
 use crate::segment::time_index::TimestampOffset;
-use crate::segment::transaction_index;
 use crate::segment::{Find, FindError, IndexBuilder, Segment};
 
 /// A truncation of the log that has begun but not finished.
@@ -283,19 +282,6 @@ impl Log {
         self.epochs.lock().truncate_from_end(end_offset);
         writer.current_epoch = self.latest_epoch().unwrap_or(-1);
         self.checkpoint_epochs(writer, end_offset)
-    }
-
-    fn truncate_transaction_index(&self, segment: &Segment, end_offset: i64) -> Result<(), StorageError> {
-        let place = self.place(segment.base_offset);
-        match transaction_index::read(place) {
-            Ok(mut entries) if entries.iter().any(|entry| entry.last_offset >= end_offset) => {
-                entries.retain(|entry| entry.last_offset < end_offset);
-                transaction_index::replace(place, &entries)
-            }
-            Ok(_) => Ok(()),
-            Err(StorageError::CorruptFile { .. }) => Ok(()),
-            Err(error) => Err(error),
-        }
     }
 
     pub(super) fn reload_producers(

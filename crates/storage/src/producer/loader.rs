@@ -1,6 +1,7 @@
 //! Rebuilds a log's producer state up to an offset: loads the last valid snapshot, then replays the batch headers
 //! after it.
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -8,6 +9,7 @@ use crate::counters::{StorageCounters, count};
 use crate::error::{IoContext, StorageError};
 use crate::fs::file_handles::{Access, FileHandles};
 use crate::producer::control::{ControlMarker, MARKER_WINDOW_BYTES};
+use crate::producer::quota::ProducerIdQuota;
 use crate::producer::snapshot::{self, SnapshotEntry};
 use crate::producer::state::ProducerState;
 use crate::segment::index_file::Place;
@@ -52,10 +54,32 @@ impl ProducerLoader<'_> {
             }
         }
         if from < end {
-            self.replay(state, from, end, on_aborted)?;
+            self.replay(state, snapshots, from..end, on_aborted)?;
         }
         state.set_map_end_offset(end);
         Ok(())
+    }
+
+    /// Passes to `each` the aborted transactions whose markers are in the segment at `base_offset` and below `end`, from the
+    /// snapshot on that [`Self::load`] chooses. Returns the open transactions after them.
+    pub(crate) fn aborts_of(
+        &self,
+        base_offset: i64,
+        snapshots: &mut Vec<i64>,
+        latest_snapshot: i64,
+        end: i64,
+        each: &mut dyn FnMut(&AbortedTxn),
+    ) -> Result<ProducerState, StorageError> {
+        let next = self.segments.get(self.segments.partition_point(|it| it.base_offset <= base_offset));
+        let end = next.map_or(end, |next| next.base_offset.min(end));
+        // With a limit of zero producer ids, the replay remembers only producers with open transactions.
+        let mut state = ProducerState::new(ProducerIdQuota::new(0));
+        self.load(&mut state, snapshots, end, latest_snapshot, &mut |base, entry| {
+            if base == base_offset {
+                each(&entry);
+            }
+        })?;
+        Ok(state)
     }
 
     /// Reads the snapshot at `offset`. If it is corrupt, removes it and returns false.
@@ -108,14 +132,15 @@ impl ProducerLoader<'_> {
         Ok(())
     }
 
-    fn replay(
+    /// Applies the batches at `offsets` to `state`.
+    pub(crate) fn replay(
         &self,
         state: &mut ProducerState,
-        from: i64,
-        end: i64,
+        _snapshots: &mut Vec<i64>,
+        offsets: Range<i64>,
         on_aborted: &mut dyn FnMut(i64, AbortedTxn),
     ) -> Result<(), StorageError> {
-        let disk = self.handles.disk();
+        let (disk, Range { start: from, end }) = (self.handles.disk(), offsets);
         let mut window = vec![0; scan_window_bytes(self.segments)];
         let first = self.segments.partition_point(|segment| segment.base_offset <= from).saturating_sub(1);
         for segment in self.segments.get(first..).unwrap_or_default() {

@@ -19,6 +19,9 @@ use crate::producer::table::{RETRY_MS, Seen};
 use crate::segment::transaction_index::AbortedTxn;
 use crate::topic_partition::TopicPartition;
 
+/// The most ended transactions above the high watermark that a log tells apart.
+const MAX_UNREPLICATED: usize = 256;
+
 /// The source of an append, which decides which producer checks apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AppendOrigin {
@@ -324,7 +327,11 @@ impl ProducerState {
     pub(crate) fn complete(&mut self, txn: &CompletedTxn) -> Option<AbortedTxn> {
         let aborted = self.index_entry(txn);
         self.ongoing.remove(&txn.first_offset);
-        self.unreplicated.insert(txn.first_offset, txn.last_offset);
+        // Merging two transactions only delays the last stable offset until the later one is replicated.
+        let merged =
+            if self.unreplicated.len() >= MAX_UNREPLICATED { self.unreplicated.pop_last() } else { None };
+        let first_offset = merged.map_or(txn.first_offset, |(first, _)| first.min(txn.first_offset));
+        self.unreplicated.insert(first_offset, txn.last_offset);
         aborted
     }
 

@@ -1,9 +1,12 @@
-//! `.txnindex`: the aborted transactions of a segment, in the order of their markers. As in Kafka, a missing file counts as
-//! empty, since few segments have one. Only recovery and the scrub, which read the markers, can detect and rebuild a lost one.
+//! `.txnindex`: the aborted transactions of a segment, in the order of their markers. Few segments have the file. It can
+//! have millions of entries, so it is only ever streamed.
 //!
 //! An entry is {i16 version 0, i64 producer id, i64 first offset, i64 last offset, i64 last stable offset}.
 
-use std::path::Path;
+use std::fs::File;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io;
+use std::path::{Path, PathBuf};
 
 use crate::error::{IoContext, StorageError};
 use crate::fs::disk::Disk;
@@ -14,12 +17,12 @@ pub const TXN_INDEX_SUFFIX: &str = ".txnindex";
 /// The size of one transaction index entry, in bytes.
 pub const TXN_ENTRY_BYTES: usize = 34;
 
-/// Most aborted transactions of one segment that are read into memory.
-const MAX_ENTRIES: usize = 1_000_000;
+/// The number of entries that are read at a time.
+const WINDOW_ENTRIES: usize = 120;
 const VERSION: i16 = 0;
 
 /// One aborted transaction.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct AbortedTxn {
     /// The id of the transaction's producer.
     pub producer_id: i64,
@@ -59,7 +62,7 @@ impl AbortedTxn {
     }
 }
 
-/// Reads a whole index. Input is untrusted.
+/// Parses consecutive entries of an index. Input is untrusted.
 ///
 /// # Errors
 /// [`StorageError::CorruptFile`]: a partial entry, an unknown version, offsets that do not increase or are below
@@ -91,52 +94,112 @@ pub fn parse(bytes: &[u8], base_offset: i64, path: &Path) -> Result<Vec<AbortedT
     Ok(entries)
 }
 
-/// Calls `each` for the entries of a segment, in order and through a small window, until it returns false.
-///
-/// # Errors
-/// As [`parse`], once the corruption is reached; [`StorageError::Io`].
-pub(crate) fn scan(place: Place<'_>, mut each: impl FnMut(&AbortedTxn) -> bool) -> Result<(), StorageError> {
-    const WINDOW_ENTRIES: usize = 60;
-    let path = place.path(TXN_INDEX_SUFFIX);
-    let disk = place.handles.disk();
-    let file = match disk.open_read(&path) {
-        Ok(file) => file,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(error).context("open", &path),
-    };
-    let mut window = [0; WINDOW_ENTRIES * TXN_ENTRY_BYTES];
-    let (mut position, mut floor) = (0, place.base_offset);
-    loop {
-        let length = disk.read_at(&file, &path, &mut window, position).context("read", &path)?;
-        let bytes = window.get(..length).unwrap_or_default();
-        for entry in &parse(bytes, floor, &path)? {
-            floor = entry.last_offset + 1;
-            if !each(entry) {
-                return Ok(());
+/// Extends the digest of a list of entries, which is 0 for an empty list.
+pub(crate) fn digest(before: u64, entry: &AbortedTxn) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (before, entry).hash(&mut hasher);
+    hasher.finish()
+}
+
+/// Reads the entries that an index had when it was opened, in order and through a small window.
+pub(crate) struct Reader<'a> {
+    disk: &'a Disk,
+    path: PathBuf,
+    /// `None` for a missing file, which has no entries.
+    file: Option<File>,
+    size_bytes: u64,
+    position: u64,
+    /// The lowest marker offset that the next window may have.
+    floor: i64,
+    window: std::vec::IntoIter<AbortedTxn>,
+}
+
+impl<'a> Reader<'a> {
+    pub(crate) fn open(place: Place<'a>) -> Result<Self, StorageError> {
+        let (disk, path) = (place.handles.disk(), place.path(TXN_INDEX_SUFFIX));
+        let file = match disk.open_read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            opened => Some(opened.context("open", &path)?),
+        };
+        let size_bytes =
+            file.as_ref().map_or(Ok(0), |it| it.metadata().map(|it| it.len())).context("stat", &path)?;
+        Ok(Self {
+            disk,
+            path,
+            file,
+            size_bytes,
+            position: 0,
+            floor: place.base_offset,
+            window: Vec::new().into_iter(),
+        })
+    }
+
+    pub(crate) fn entry_count(&self) -> u64 {
+        self.size_bytes / TXN_ENTRY_BYTES as u64
+    }
+
+    fn read(&self, position: u64, count: usize) -> Result<Vec<AbortedTxn>, StorageError> {
+        let mut window = [0; WINDOW_ENTRIES * TXN_ENTRY_BYTES];
+        let bytes =
+            &mut window[..(self.size_bytes - position).min((count * TXN_ENTRY_BYTES) as u64) as usize];
+        let Some(file) = self.file.as_ref().filter(|_| !bytes.is_empty()) else { return Ok(Vec::new()) };
+        if self.disk.read_at(file, &self.path, bytes, position).context("read", &self.path)? < bytes.len() {
+            return Err(StorageError::corrupt(&self.path, "it was truncated"));
+        }
+        parse(bytes, self.floor, &self.path)
+    }
+
+    /// Skips most of the entries whose markers are below `offset`. Call it before the first entry is read.
+    pub(crate) fn seek(&mut self, offset: i64) -> Result<(), StorageError> {
+        let (mut first, mut end) = (0, self.entry_count());
+        while end - first > WINDOW_ENTRIES as u64 {
+            let middle = first.midpoint(end);
+            // Two entries are read, because only their order shows that they are not zeroed.
+            match self.read((middle - 1) * TXN_ENTRY_BYTES as u64, 2)?.first() {
+                Some(before) if before.last_offset < offset => {
+                    (first, self.floor) = (middle, before.last_offset + 1)
+                }
+                _ => end = middle,
             }
         }
-        if length < window.len() {
-            return Ok(());
+        self.position = first * TXN_ENTRY_BYTES as u64;
+        Ok(())
+    }
+
+    /// The next entry, unless its marker is at or above `end`.
+    ///
+    /// # Errors
+    /// As [`parse`], once the corruption is reached; [`StorageError::Io`].
+    pub(crate) fn next_below(&mut self, end: i64) -> Result<Option<AbortedTxn>, StorageError> {
+        if self.window.len() == 0 {
+            let entries = self.read(self.position, WINDOW_ENTRIES)?;
+            self.position += (entries.len() * TXN_ENTRY_BYTES) as u64;
+            self.floor = entries.last().map_or(self.floor, |last| last.last_offset.saturating_add(1));
+            self.window = entries.into_iter();
         }
-        position += length as u64;
+        let is_below = self.window.as_slice().first().is_some_and(|next| next.last_offset < end);
+        Ok(if is_below { self.window.next() } else { None })
+    }
+
+    /// Passes the remaining entries whose markers are below `end` to `each`.
+    pub(crate) fn for_each_below(
+        &mut self,
+        end: i64,
+        mut each: impl FnMut(&AbortedTxn),
+    ) -> Result<(), StorageError> {
+        while let Some(entry) = self.next_below(end)? {
+            each(&entry);
+        }
+        Ok(())
     }
 }
 
-/// All entries of a segment; empty when there is no file.
-///
-/// # Errors
-/// As [`scan`], and [`StorageError::CorruptFile`] with more than a million entries.
-pub(crate) fn read(place: Place<'_>) -> Result<Vec<AbortedTxn>, StorageError> {
-    let mut entries = Vec::new();
-    scan(place, |entry| {
-        entries.push(*entry);
-        entries.len() <= MAX_ENTRIES
-    })?;
-    if entries.len() > MAX_ENTRIES {
-        let reason = format!("it has more than {MAX_ENTRIES} entries");
-        return Err(StorageError::corrupt(&place.path(TXN_INDEX_SUFFIX), reason));
-    }
-    Ok(entries)
+/// Whether the index has an entry whose marker is at or above `offset`.
+pub(crate) fn has_entry_from(place: Place<'_>, offset: i64) -> Result<bool, StorageError> {
+    let mut index = Reader::open(place)?;
+    index.seek(offset)?;
+    index.for_each_below(offset, |_| {})?;
+    Ok(index.next_below(i64::MAX)?.is_some())
 }
 
 /// Appends an aborted transaction to the segment's transaction index file.
@@ -152,18 +215,32 @@ pub(crate) fn append(place: Place<'_>, txn: &AbortedTxn) -> Result<(), StorageEr
     })
 }
 
-/// Replaces the content of the transaction index file with `entries`, durably, because they may be below the recovery point.
-/// If there are no entries, the file is removed.
-pub(crate) fn replace(place: Place<'_>, entries: &[AbortedTxn]) -> Result<(), StorageError> {
-    let path = place.path(TXN_INDEX_SUFFIX);
-    let disk: &Disk = place.handles.disk();
-    if entries.is_empty() {
-        // Not simulated: no flush follows if the scrub or a read repairs the index of an old segment.
-        return disk.remove_file(&path).and_then(|()| disk.sync_dir(place.dir)).context("remove", &path);
+/// Replaces the index by the entries that `fill` passes to its argument, durably, because they may be below the recovery
+/// point. Returns their number. If there are none, the file is removed. If `fill` fails, the old file stays.
+pub(crate) fn replace(
+    place: Place<'_>,
+    fill: impl FnOnce(&mut dyn FnMut(&AbortedTxn)) -> Result<(), StorageError>,
+) -> Result<u64, StorageError> {
+    let (disk, path) = (place.handles.disk(), place.path(TXN_INDEX_SUFFIX));
+    let (mut count, mut filled) = (0, Ok(()));
+    let write = |out: &mut dyn io::Write| {
+        let mut written = Ok(());
+        filled = fill(&mut |entry| {
+            count += 1;
+            if written.is_ok() {
+                written = out.write_all(&entry.encode());
+            }
+        });
+        if filled.is_ok() { written } else { Err(io::ErrorKind::Other.into()) }
+    };
+    // Not simulated (directory): no flush follows if the scrub or a read repairs the index of an old segment.
+    let replaced = disk.replace_with(&path, ".tmp", true, write);
+    filled?;
+    replaced.context("write", &path)?;
+    if count == 0 {
+        disk.remove_file(&path).context("remove", &path)?;
     }
-    let bytes: Vec<u8> = entries.iter().flat_map(|entry| entry.encode()).collect();
-    // Not simulated (directory): as above.
-    disk.replace(&path, &bytes, true).context("write", &path)
+    Ok(count)
 }
 
 #[cfg(test)]
@@ -171,39 +248,48 @@ mod tests {
     use super::*;
     use crate::fs::file_handles::FileHandles;
 
+    fn txn(n: i64) -> AbortedTxn {
+        AbortedTxn {
+            producer_id: n,
+            first_offset: n * 10,
+            last_offset: 5 + n * 10,
+            last_stable_offset: 6 + n * 10,
+        }
+    }
+
+    fn read_from(place: Place<'_>, offset: i64) -> Result<Vec<AbortedTxn>, StorageError> {
+        let (mut index, mut entries) = (Reader::open(place)?, Vec::new());
+        index.seek(offset)?;
+        index.for_each_below(offset, |_| {})?;
+        index.for_each_below(i64::MAX, |entry| entries.push(*entry)).map(|()| entries)
+    }
+
     #[test]
     fn the_index_reads_back_as_written_and_damage_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
         let handles = FileHandles::new(Disk::new(), 8);
-        let place = Place { handles: &handles, dir: dir.path(), base_offset: 100 };
-        assert!(read(place).unwrap().is_empty());
-        let txn = |n: i64| AbortedTxn {
-            producer_id: n,
-            first_offset: 100 + n * 10,
-            last_offset: 105 + n * 10,
-            last_stable_offset: 106 + n * 10,
-        };
+        let place = Place { handles: &handles, dir: dir.path(), base_offset: 0 };
+        assert!(read_from(place, 0).unwrap().is_empty());
         append(place, &txn(0)).unwrap();
         append(place, &txn(1)).unwrap();
-        assert_eq!(read(place).unwrap(), [txn(0), txn(1)]);
-        let many: Vec<AbortedTxn> = (0..200).map(txn).collect();
-        replace(place, &many).unwrap();
-        let mut seen = Vec::new();
-        scan(place, |entry| {
-            seen.push(*entry);
-            seen.len() < 150
-        })
-        .unwrap();
-        assert_eq!(seen, many[..150]);
-        replace(place, &many[..2]).unwrap();
+        assert_eq!(read_from(place, 0).unwrap(), [txn(0), txn(1)]);
+        let many: Vec<AbortedTxn> = (0..1000).map(txn).collect();
+        let fill = |add: &mut dyn FnMut(&AbortedTxn)| {
+            many.iter().for_each(add);
+            Ok(())
+        };
+        assert_eq!(replace(place, fill).unwrap(), 1000);
+        replace(place, |_| Err(StorageError::corrupt(dir.path(), "failed"))).unwrap_err();
+        for skipped in [0, 1, 119, 120, 499, 500, 501, 999, 1000] {
+            assert_eq!(read_from(place, 5 + skipped as i64 * 10).unwrap(), many[skipped..]);
+        }
         let path = place.path(TXN_INDEX_SUFFIX);
         let good = std::fs::read(&path).unwrap();
-        for damaged in [&good[..40], &[0; 34][..], &[0; 68][..], &[7; 34][..]] {
-            parse(damaged, 100, &path).unwrap_err();
+        for damaged in [&good[..40], &[0; 68][..], &[0; 34_000][..], &[7; 34][..]] {
             std::fs::write(&path, damaged).unwrap();
-            assert!(matches!(read(place), Err(StorageError::CorruptFile { .. })));
+            assert!(matches!(read_from(place, 9000), Err(StorageError::CorruptFile { .. })));
         }
-        replace(place, &[]).unwrap();
+        replace(place, |_| Ok(())).unwrap();
         assert!(!path.exists());
     }
 }

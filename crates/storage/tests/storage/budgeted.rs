@@ -14,6 +14,7 @@ use crate::common::{Batch, NOW};
 pub(crate) struct Budgeted {
     pub(crate) root: tempfile::TempDir,
     pub(crate) disk: Disk,
+    pub(crate) is_replicated: bool,
     pub(crate) config: LogManagerConfig,
     pub(crate) producers: Budget,
     pub(crate) segments: Budget,
@@ -24,6 +25,7 @@ impl Budgeted {
         Self {
             root: tempfile::tempdir().unwrap(),
             disk: Disk::new(),
+            is_replicated: false,
             config: LogManagerConfig {
                 max_producer_ids: usize::MAX,
                 max_open_files: 16,
@@ -39,6 +41,9 @@ impl Budgeted {
         let paths = [self.root.path().to_path_buf()];
         let manager =
             LogManager::lock_with_budgets(&self.disk, &paths, &self.config, &self.producers, &self.segments)?;
+        if self.is_replicated {
+            manager.enable_replication();
+        }
         manager.check_segments_fit()?;
         let claim = |_: &TopicPartition| Claim::Open { config: Arc::default(), topic_id: None };
         assert!(manager.load(&claim, now_ms, &|_, _| {})?.failed.is_empty());

@@ -1,5 +1,6 @@
 //! Tests of the storage crate's public API, in one test binary. Each file's first line says what it tests.
 
+mod aborts;
 mod append_read;
 mod beside;
 mod budgeted;

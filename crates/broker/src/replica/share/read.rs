@@ -16,6 +16,9 @@ use crate::replica::read::Sources;
 use crate::replica::remote::RemoteFetch;
 use crate::runtime::scheduling::yield_now;
 
+/// The records of one read end after this many aborted transactions.
+const MAX_ABORTED: usize = 1000;
+
 /// The most batches that one fetch takes from a partition.
 const MAX_BATCHES: usize = 512;
 /// The memory for a list of `MAX_BATCHES` batches.
@@ -43,7 +46,7 @@ impl ShareLeader {
         let (partition, offset) = (&self.partition(), fetch.offset);
         let isolation = if fetch.read_committed { Isolation::Committed } else { Isolation::HighWatermark };
         let local = partition
-            .look_up(|| partition.read(offset, fetch.max_bytes, fetch.min_one_batch, isolation))
+            .look_up(|| partition.read(offset, fetch.max_bytes, fetch.min_one_batch, isolation, MAX_ABORTED))
             .await;
         let read = match sources.remote.zip(partition.remote_holding(offset)) {
             Some((reads, remote)) => reads.fetch(remote, partition, fetch)?,

@@ -14,7 +14,7 @@ use crate::log::Log;
 use crate::log::recovery::files::CLEANED_SUFFIX;
 use crate::segment::offset_index::OffsetPosition;
 use crate::segment::time_index::TimestampOffset;
-use crate::segment::transaction_index::AbortedTxn;
+use crate::segment::transaction_index::{AbortedTxn, TXN_ENTRY_BYTES};
 use crate::segment::{IndexBuilder, SEGMENT_SUFFIXES};
 
 const LOG_BUFFER_BYTES: usize = 128 << 10;
@@ -165,6 +165,10 @@ impl<'a> Output<'a> {
 
     pub(super) fn append_aborted(&mut self, txn: &AbortedTxn) -> Result<(), StorageError> {
         self.aborted.put(&txn.encode())
+    }
+
+    pub(super) fn aborted_count(&self) -> u64 {
+        self.aborted.len() / TXN_ENTRY_BYTES as u64
     }
 
     fn index_largest_timestamp(&mut self) -> Result<(), StorageError> {

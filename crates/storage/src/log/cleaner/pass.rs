@@ -318,14 +318,10 @@ impl<'a> Pass<'a> {
                 self.pace(2 * batch.header.size_bytes() as u64).map(|()| true)
             },
         )?;
-        let mut appended = Ok(());
-        transaction_index::scan(log.place(segment.base_offset), |txn| {
-            if txn.last_offset < end_offset {
-                appended = output.append_aborted(txn);
-            }
-            txn.last_offset < end_offset && appended.is_ok()
-        })?;
-        appended?;
+        let mut index = log.open_transaction_index(segment)?;
+        while let Some(txn) = index.next_below(end_offset)? {
+            output.append_aborted(&txn)?;
+        }
         Ok(output)
     }
 

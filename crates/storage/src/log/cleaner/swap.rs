@@ -163,7 +163,11 @@ impl Log {
             }
             return Err(error.into());
         }
-        group.iter().for_each(|segment| segment.end());
+        for segment in group {
+            segment.end();
+            self.aborts.update_entry_count(segment.base_offset, |_| 0);
+        }
+        self.aborts.update_entry_count(output.base_offset, |_| output.aborted_count());
         let segment = Segment::existing(output.base_offset, output.batches.len(), self.segment_account.add());
         segment.set_max_timestamp(output.largest_timestamp());
         self.segments

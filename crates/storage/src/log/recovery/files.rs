@@ -29,8 +29,7 @@ const TEMPORARY_SUFFIX: &str = ".tmp";
 pub(crate) struct Files {
     pub(crate) segments: Vec<i64>,
     pub(crate) snapshots: Vec<i64>,
-    /// Whether any segment of the log has a transaction index file.
-    pub(crate) has_transactions: bool,
+    pub(crate) transaction_indexes: Vec<i64>,
 }
 
 /// The offset in the name of a file: its first twenty digits. Names are untrusted.
@@ -76,7 +75,7 @@ pub(crate) fn list(disk: &Disk, dir: &Path) -> std::io::Result<Listing> {
         Some((offset, suffix))
             if let Some(kind) = INDEX_SUFFIXES.iter().position(|known| *known == suffix) =>
         {
-            listing.files.has_transactions |= suffix == TXN_INDEX_SUFFIX;
+            listing.files.transaction_indexes.extend((suffix == TXN_INDEX_SUFFIX).then_some(offset));
             listing.indexes[kind].push(offset);
         }
         _ => {
@@ -90,7 +89,7 @@ pub(crate) fn list(disk: &Disk, dir: &Path) -> std::io::Result<Listing> {
 /// Removes leftover files from a partition's directory, finishes interrupted segment swaps, and returns the files that
 /// remain.
 pub(crate) fn remove_leftovers(disk: &Disk, dir: &Path, mut listing: Listing) -> Result<Files, StorageError> {
-    if listing.has_swaps && finish_swaps(disk, dir, &disk.list(dir).context("list", dir)?)? {
+    if listing.has_swaps && finish_swaps(disk, dir)? {
         listing = list(disk, dir).context("list", dir)?;
     }
     if listing.has_leftovers {
@@ -106,6 +105,7 @@ pub(crate) fn remove_leftovers(disk: &Disk, dir: &Path, mut listing: Listing) ->
     let mut files = listing.files;
     files.segments.sort_unstable();
     files.snapshots.sort_unstable();
+    files.transaction_indexes.sort_unstable();
     for (offsets, suffix) in listing.indexes.iter().zip(INDEX_SUFFIXES) {
         for offset in offsets.iter().filter(|offset| files.segments.binary_search(offset).is_err()) {
             let path = dir.join(format!("{offset:020}{suffix}"));
@@ -135,10 +135,24 @@ fn remove(disk: &Disk, path: &Path) -> Result<(), StorageError> {
     disk.remove_file(path).context("remove", path)
 }
 
+/// The names of the files in `dir` that `is_wanted` accepts.
+fn names_where(
+    disk: &Disk,
+    dir: &Path,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Result<Vec<String>, StorageError> {
+    let mut names = Vec::new();
+    disk.visit_entries(dir, |name, is_dir| names.extend((!is_dir && is_wanted(&name)).then_some(name)))
+        .context("list", dir)?;
+    Ok(names)
+}
+
 /// Completes interrupted compaction swaps. Returns whether any file changed.
-fn finish_swaps(disk: &Disk, dir: &Path, listed: &[(String, bool)]) -> Result<bool, StorageError> {
+fn finish_swaps(disk: &Disk, dir: &Path) -> Result<bool, StorageError> {
+    let listed =
+        names_where(disk, dir, |name| name.ends_with(SWAP_SUFFIX) || name.ends_with(CLEANED_SUFFIX))?;
     let swaps: Vec<&str> =
-        listed.iter().map(|(name, _)| name.as_str()).filter(|name| name.ends_with(SWAP_SUFFIX)).collect();
+        listed.iter().map(String::as_str).filter(|name| name.ends_with(SWAP_SUFFIX)).collect();
     if swaps.is_empty() {
         return Ok(false);
     }
@@ -146,8 +160,8 @@ fn finish_swaps(disk: &Disk, dir: &Path, listed: &[(String, bool)]) -> Result<bo
     // compaction step that was not finished.
     let unfinished = listed
         .iter()
-        .filter(|(name, _)| name.ends_with(CLEANED_SUFFIX))
-        .filter_map(|(name, _)| offset_of(name))
+        .filter(|name| name.ends_with(CLEANED_SUFFIX))
+        .filter_map(|name| offset_of(name))
         .min()
         .unwrap_or(i64::MAX);
     let (mut lowest, mut highest) = (i64::MAX, i64::MIN);
@@ -170,16 +184,15 @@ fn finish_swaps(disk: &Disk, dir: &Path, listed: &[(String, bool)]) -> Result<bo
             valid.push(name);
         }
     }
-    for (name, is_dir) in listed {
-        if !is_dir
-            && !name.ends_with(SWAP_SUFFIX)
+    let is_replaced = |name: &str| {
+        !name.ends_with(SWAP_SUFFIX)
             && offset_of(name).is_some_and(|offset| (lowest..highest).contains(&offset))
             && !name.contains(".checkpoint")
             && split_name(name) != Some((lowest, snapshot::SNAPSHOT_SUFFIX))
-        {
-            tracing::info!(path = %dir.join(name).display(), "removing a file that a swap replaces");
-            remove(disk, &dir.join(name))?;
-        }
+    };
+    for name in names_where(disk, dir, is_replaced)? {
+        tracing::info!(path = %dir.join(&name).display(), "removing a file that a swap replaces");
+        remove(disk, &dir.join(name))?;
     }
     for name in valid {
         let (from, to) = (dir.join(name), dir.join(name.trim_end_matches(SWAP_SUFFIX)));

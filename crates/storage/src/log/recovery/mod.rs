@@ -14,13 +14,14 @@
 mod epochs;
 pub(crate) mod files;
 mod phases;
+mod producers;
 mod sealed;
 pub(crate) mod summarized;
 mod tail;
 
 use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64};
+use std::sync::atomic::AtomicI64;
 
 use self::summarized::Origin;
 use crate::counters::count;
@@ -34,14 +35,12 @@ use crate::log::leader_epoch::LeaderEpochs;
 use crate::log::partial::Excess;
 use crate::log::recent::RecentBatches;
 use crate::log::roll::jitter;
-use crate::log::state::{Integrity, Lifecycle, Offsets, SegmentList, Unsynced, UnsyncedMetadata};
+use crate::log::state::{Aborts, Integrity, Lifecycle, Offsets, SegmentList, Unsynced, UnsyncedMetadata};
 use crate::log::tiered::TierState;
 use crate::log::{Damage, Log, LogOptions, LogShared, Writer};
-use crate::producer::loader::ProducerLoader;
 use crate::producer::state::ProducerState;
 use crate::segment::index_file::Place;
 use crate::segment::quota::SegmentAccount;
-use crate::segment::transaction_index::{self, AbortedTxn};
 use crate::segment::{FindError, IndexBuilder, LOG_SUFFIX, Segment, SegmentEnd};
 use crate::sync::{Mutex, RwLock};
 use crate::topic_partition::TopicPartition;
@@ -162,7 +161,8 @@ impl Log {
             recent: Mutex::new(RecentBatches::default()),
             spool_copy: Mutex::default(),
             shortening: Mutex::default(),
-            may_have_aborted: AtomicBool::new(loaded.may_have_aborted),
+            aborts: loaded.aborts,
+            aborts_rebuild: Mutex::default(),
             last_append_ms: AtomicI64::new(options.now_ms),
             segment_account,
             origin,
@@ -184,7 +184,7 @@ struct Loaded {
     touched: bool,
     is_new: bool,
     topic_id_unsynced: bool,
-    may_have_aborted: bool,
+    aborts: Aborts,
     damages: Vec<Damage>,
 }
 
@@ -329,85 +329,5 @@ impl<'a> Loader<'a> {
         let entry = segment.offset_index.lookup(place, i64::MAX).ok().flatten();
         index.bytes_since_entry = size - entry.map_or(0, |entry| u64::from(entry.position)).min(size);
         Ok(index)
-    }
-
-    /// Loads the producer state, and rewrites the transaction indexes of the segments that recovery verified, from offset
-    /// `checked_from` on. `has_indexes` says whether the log has any such index. Returns whether those segments hold an
-    /// aborted transaction.
-    fn load_producers(
-        &self,
-        producers: &mut ProducerState,
-        snapshots: &mut Vec<i64>,
-        segments: &[Arc<Segment>],
-        log_end: i64,
-        (checked_from, has_indexes): (i64, bool),
-    ) -> Result<bool, StorageError> {
-        let loader = ProducerLoader {
-            handles: &self.shared.handles,
-            counters: &self.shared.counters,
-            dir: &self.options.dir,
-            segments,
-            now_ms: self.options.now_ms,
-            high_watermark: self.high_watermark.min(log_end),
-        };
-        loader.restore_snapshots(producers, snapshots, checked_from)?;
-        let first_checked =
-            segments.partition_point(|segment| segment.base_offset <= checked_from).saturating_sub(1);
-        let checked = match segments.get(first_checked) {
-            Some(_) if checked_from == i64::MAX => &[][..],
-            Some(_) => segments.get(first_checked..).unwrap_or_default(),
-            None => &[],
-        };
-        // Keep the transaction index entries from before the recovered part of the log, if they can be read. Otherwise the
-        // replay of batches must begin at the start of their segment.
-        let mut kept: Vec<(i64, Vec<AbortedTxn>)> = Vec::new();
-        // The other entries of each index, which the replay should find again; `None` for a corrupt index.
-        let mut stored: Vec<Option<Vec<AbortedTxn>>> = Vec::new();
-        let mut latest_snapshot = i64::MAX;
-        let mut from = checked_from;
-        for segment in checked {
-            let place = self.place(segment.base_offset);
-            match if has_indexes { transaction_index::read(place) } else { Ok(Vec::new()) } {
-                Ok(mut entries) => {
-                    let count = entries.partition_point(|entry| entry.last_offset < from);
-                    stored.push(Some(entries.split_off(count)));
-                    kept.push((segment.base_offset, entries));
-                }
-                Err(StorageError::CorruptFile { reason, .. }) => {
-                    tracing::warn!(
-                        partition = %self.name(),
-                        segment = segment.base_offset,
-                        reason,
-                        "rebuilding the transaction index from the log"
-                    );
-                    count(&self.shared.counters.files_rebuilt, 1);
-                    from = from.min(segment.base_offset);
-                    stored.push(None);
-                    kept.push((segment.base_offset, Vec::new()));
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        if let Some(first) = checked.first() {
-            // A log with aborts is replayed from the start of the segment, as in Kafka, because its index may be an older copy.
-            let has_base_snapshot =
-                first.base_offset == 0 || snapshots.binary_search(&first.base_offset).is_ok();
-            latest_snapshot = if has_indexes && has_base_snapshot { first.base_offset } else { from };
-        }
-        let before: Vec<usize> = kept.iter().map(|(_, entries)| entries.len()).collect();
-        loader.load(producers, snapshots, log_end, latest_snapshot, &mut |base, txn| {
-            // In files that were copied one by one, the index can also lack entries below the recovery point.
-            if let Some((_, entries)) = kept.iter_mut().find(|(other, _)| *other == base)
-                && entries.last().is_none_or(|last| last.last_offset < txn.last_offset)
-            {
-                entries.push(txn);
-            }
-        })?;
-        for (((base, entries), before), stored) in kept.iter().zip(before).zip(stored) {
-            if stored.as_deref() != entries.get(before..) {
-                transaction_index::replace(self.place(*base), entries)?;
-            }
-        }
-        Ok(kept.iter().any(|(_, entries)| !entries.is_empty()))
     }
 }

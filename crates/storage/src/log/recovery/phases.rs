@@ -71,9 +71,10 @@ impl Loader<'_> {
             disk.sync_dir(dir).context("sync", dir)?;
         }
         let mut producers = ProducerState::new(Arc::clone(&self.shared.producer_ids));
-        let checked = (log.checked_from, files.has_transactions);
-        let found_aborted =
-            self.load_producers(&mut producers, &mut snapshots, &segments, log_end, checked)?;
+        let mut indexed = files.transaction_indexes;
+        indexed.retain(|base| segments.binary_search_by_key(base, |it| it.base_offset).is_ok());
+        let checked = (log.checked_from, &indexed[..]);
+        let aborts = self.load_producers(&mut producers, &mut snapshots, &segments, log_end, checked)?;
         files::remove_stray_snapshots(disk, dir, &mut snapshots, &segments)?;
         for segment in &segments {
             segment.close_handles();
@@ -90,7 +91,7 @@ impl Loader<'_> {
             touched: log.touched,
             is_new,
             topic_id_unsynced,
-            may_have_aborted: files.has_transactions || found_aborted,
+            aborts,
             damages: log.damages,
         })
     }
@@ -149,7 +150,7 @@ impl Loader<'_> {
         let active_base = base_offsets.last().copied().unwrap_or(0);
         log.is_clean &= !(self.is_replicated && (0..active_base).contains(&self.options.recovery_point));
         if log.is_clean {
-            self.verify_clean_end(&mut log, files.has_transactions, &mut window)?;
+            self.verify_clean_end(&mut log, !files.transaction_indexes.is_empty(), &mut window)?;
         }
         let flushed = if log.is_clean {
             log.segments.len().saturating_sub(1)
@@ -171,14 +172,9 @@ impl Loader<'_> {
     /// Whether the transaction index of `segment` has an abort marker at `offset` or later. A corrupt index is rebuilt when it
     /// is used.
     fn has_abort_from(&self, segment: &Segment, offset: i64) -> Result<bool, StorageError> {
-        let mut is_found = false;
-        let scanned = transaction_index::scan(self.place(segment.base_offset), |entry| {
-            is_found = entry.last_offset >= offset;
-            !is_found
-        });
-        match scanned {
-            Ok(()) | Err(StorageError::CorruptFile { .. }) => Ok(is_found),
-            Err(error) => Err(error),
+        match transaction_index::has_entry_from(self.place(segment.base_offset), offset) {
+            Err(StorageError::CorruptFile { .. }) => Ok(false),
+            found => found,
         }
     }
 

@@ -8,7 +8,6 @@
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use super::{Loaded, Loader, files};
 use crate::dir::partition_metadata::PARTITION_METADATA;
@@ -17,6 +16,7 @@ use crate::error::StorageError;
 use crate::fs::fingerprint::{ChangeTime, Fingerprint};
 use crate::log::Log;
 use crate::log::leader_epoch::{LEADER_EPOCH_CHECKPOINT, LeaderEpochs};
+use crate::log::state::Aborts;
 use crate::producer::snapshot;
 use crate::producer::state::ProducerState;
 use crate::segment::index_file::Place;
@@ -104,7 +104,7 @@ impl Log {
         let bases: Vec<i64> = segments.iter().map(|segment| segment.base_offset).collect();
         let epochs = self.epochs.lock().file_content(log_end)?;
         let producers: Vec<_> = writer.producers.snapshot_entries().take(MAX_PRODUCERS + 1).collect();
-        let may_have_aborted = self.may_have_aborted.load(Ordering::Acquire);
+        let may_have_aborted = self.aborts.has_indexes();
         let found = inspect(self.place(*bases.last()?), &bases)?;
         if producers.len() > MAX_PRODUCERS
             || !found.fingerprint.is_older_than(began)
@@ -119,7 +119,7 @@ impl Log {
             let listed = files::list(self.shared.handles.disk(), &self.dir).ok()?.without_leftovers()?;
             if listed.segments != bases
                 || listed.snapshots != writer.snapshots
-                || (listed.has_transactions && !may_have_aborted)
+                || (!listed.transaction_indexes.is_empty() && !may_have_aborted)
             {
                 return None;
             }
@@ -178,6 +178,7 @@ impl Loader<'_> {
         let mut producers = ProducerState::new(Arc::clone(&self.shared.producer_ids));
         stored_producers.iter().for_each(|entry| producers.restore(entry, options.now_ms));
         producers.set_map_end_offset(log_end);
+        let aborts = Aborts::new(if summary.may_have_aborted { &bases } else { &[] });
         let segments: Vec<Arc<Segment>> = std::iter::zip(bases, found.segment_bytes)
             .map(|(base, size)| Arc::new(Segment::existing(base, size, self.segment_account.add())))
             .collect();
@@ -195,7 +196,7 @@ impl Loader<'_> {
             touched: false,
             is_new: false,
             topic_id_unsynced: false,
-            may_have_aborted: summary.may_have_aborted,
+            aborts,
             damages: Vec::new(),
         })
     }

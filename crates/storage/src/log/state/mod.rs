@@ -2,12 +2,14 @@
 //!
 //! Each type keeps its fields private and states its invariant.
 
+mod aborts;
 mod integrity;
 mod lifecycle;
 mod offsets;
 mod segment_list;
 mod unsynced;
 
+pub(super) use aborts::Aborts;
 pub(super) use integrity::Integrity;
 pub(super) use lifecycle::Lifecycle;
 pub(super) use offsets::Offsets;
