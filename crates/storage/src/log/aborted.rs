@@ -19,11 +19,15 @@ impl Log {
     /// # Errors
     /// [`StorageError::Io`]; a wrong transaction index is rebuilt first.
     pub fn aborted_transactions(&self, from: i64, to: i64) -> Result<Vec<AbortedTxn>, StorageError> {
-        self.retry_on_removal(|| Ok(self.aborted_in(from..to, usize::MAX)?.0))
+        self.retry_on_removal(|| {
+            self.check_aborts(from..to)?;
+            Ok(self.aborted_in(from..to, usize::MAX)?.0)
+        })
     }
 
     /// Lists the aborted transactions that overlap a prefix of `offsets`, and returns them with the end of that prefix. It ends
     /// after the marker of the `most`-th transaction, so the list exceeds `most` only by the transactions that are open there.
+    /// [`Self::check_aborts`] must have covered the batches for which the result is used.
     pub(super) fn aborted_in(
         &self,
         offsets: Range<i64>,

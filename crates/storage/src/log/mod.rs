@@ -16,6 +16,7 @@
 //! A new topic can reuse the file paths of a deleted one. A closed log therefore opens no file (`HandleSlot::retire`),
 //! and files are removed under the removal lock of `Lifecycle`.
 
+mod abort_check;
 mod aborted;
 pub(crate) mod append;
 mod body;

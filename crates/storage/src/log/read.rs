@@ -244,11 +244,14 @@ impl Log {
             read.withheld_bytes = self.cut_batch_bytes(&segment, found, length).unwrap_or(0);
             length -= read.withheld_bytes;
         }
-        if isolation == Isolation::Committed && self.aborts.has_indexes() {
+        let may_be_aborted =
+            || self.aborts.has_indexes() || self.aborts.first_unverified(found.base_offset) < segment_end;
+        if isolation == Isolation::Committed && may_be_aborted() {
             let to = self
                 .offset_bound_at(&segment, found.position + u64::from(length))
                 .unwrap_or(segment_end)
                 .min(bound);
+            self.check_aborts(found.base_offset..to)?;
             let listed_end;
             (read.aborted, listed_end) = self.aborted_in(found.base_offset..to, max_aborted)?;
             if listed_end < to {

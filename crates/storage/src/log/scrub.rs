@@ -335,7 +335,7 @@ impl Scrubber {
     ) -> Result<(), StorageError> {
         let base_offset = segment.base_offset;
         if self.cursor.saw_marker || log.aborts.next_indexed(base_offset) == Some(base_offset) {
-            // A compacted log may have lost the batches that its index was derived from, so it is not compared.
+            // A compacted log may have lost the batches that its index was derived from, so only readers check it.
             let compares = log.cleaner_checkpoint().is_none();
             report.rebuilt +=
                 usize::from(log.check_transaction_index(segment, self.cursor.expected, compares)?);

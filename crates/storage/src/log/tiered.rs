@@ -186,7 +186,11 @@ impl Log {
         // Look up each of the segment's three indexes before the copy to remote storage, because a lookup rebuilds an index
         // that is missing or corrupt.
         let (timestamp, _) = self.max_timestamp_of(&segment)?;
-        self.check_transaction_index(&segment, next_offset, false)?;
+        self.check_transaction_index(
+            &segment,
+            next_offset,
+            segment.base_offset < self.aborts.unverified_end,
+        )?;
         self.find_in(&segment, next_offset - 1, segment.size_bytes())?;
         let path = place.path(LOG_SUFFIX);
         let max_timestamp_ms =

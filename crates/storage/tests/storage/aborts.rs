@@ -1,9 +1,9 @@
 //! Tests of logs with many aborted transactions, and of logs that have lost a transaction index.
 
-use weir_storage::Log;
 use weir_storage::disk::Op;
+use weir_storage::{Isolation, Log};
 
-use crate::common::{Batch, Home, bytes_of, headers};
+use crate::common::{Batch, Home, NOW, bytes_of, headers};
 
 /// Appends `count` transactions of producer 1, each with one record, and aborts them.
 fn abort(log: &Log, count: i32) {
@@ -51,4 +51,58 @@ fn a_lookup_reads_neither_the_start_of_its_index_nor_later_segments() {
         assert_eq!(log.aborted_transactions(from, 10_001).unwrap().len(), expected);
         assert!(calls() - before < 12, "{} calls", calls() - before);
     }
+}
+
+#[test]
+fn a_lost_index_is_rebuilt_before_any_of_its_aborted_batches_is_read() {
+    for (kept_entries, is_lost_while_open) in
+        [(None, false), (Some(0), false), (Some(1), false), (None, true), (Some(1), true)]
+    {
+        let home = Home::default();
+        let mut log = home.open(false);
+        Batch::transactional(1, 2, 0, 0).append(&log).unwrap();
+        // The marker is in a later segment, and further away than a check reads in any case.
+        for _ in 0..3 {
+            Batch::new(1, 600_000, NOW).append(&log).unwrap();
+        }
+        log.roll(NOW).unwrap();
+        abort(&log, 1);
+        Batch::marker(2, 0, false, 0).append(&log).unwrap();
+        let (path, good) = (home.file(4, ".txnindex"), std::fs::read(home.file(4, ".txnindex")).unwrap());
+        let lose = || {
+            kept_entries
+                .map_or_else(|| std::fs::remove_file(&path), |n| std::fs::write(&path, &good[..34 * n]))
+        };
+        if !is_lost_while_open {
+            log.close(NOW, true).unwrap();
+            drop(log);
+            lose().unwrap();
+            log = home.open(true);
+        } else {
+            lose().unwrap();
+        }
+        let aborted = log.read(0, 1, true, Isolation::Committed).unwrap().aborted;
+        assert_eq!(Vec::from_iter(aborted.iter().map(|it| (it.producer_id, it.last_offset))), [(2, 6)]);
+        assert_eq!(std::fs::read(&path).unwrap(), good);
+    }
+}
+
+#[test]
+fn the_first_read_after_startup_checks_only_its_surroundings_and_only_once() {
+    let (home, batch) = (Home::default(), Batch::new(1, 100_000, NOW));
+    let log = home.open(false);
+    for _ in 0..100 {
+        batch.append(&log).unwrap();
+    }
+    log.close(NOW, true).unwrap();
+    drop(log);
+    let log = home.open(true);
+    let reads_of = |isolation| {
+        let before = home.faults.count(Op::Read);
+        log.read(20, 1, true, isolation).unwrap();
+        home.faults.count(Op::Read) - before
+    };
+    let [plain, first, second] =
+        [Isolation::HighWatermark, Isolation::Committed, Isolation::Committed].map(reads_of);
+    assert!((plain + 10..plain + 40).contains(&first) && second < plain + 10, "{plain}, {first}, {second}");
 }

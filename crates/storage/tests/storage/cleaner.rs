@@ -598,3 +598,20 @@ fn a_follower_that_is_killed_after_it_copied_a_gap_keeps_its_records_under_any_p
     drop((log, manager));
     assert!(read_all(&start(root.path(), &LogConfig::default()).1, 0).unwrap() == fetched);
 }
+
+#[test]
+fn an_aborted_value_replaces_no_committed_one_after_the_index_beyond_the_pass_was_lost() {
+    let home = Home::new(compacted(1 << 20));
+    let log = home.open(false);
+    put(&log, "k", Some("committed"));
+    let aborted = BatchBuilder::new(Codec::None).producer(1, 0, 0).transactional();
+    build(aborted, &[(NOW, "k".into(), Some("aborted".into()))]).append(&log).unwrap();
+    seal(&log);
+    Batch::marker(1, 0, false, 0).append(&log).unwrap();
+    log.close(NOW, true).unwrap();
+    drop(log);
+    std::fs::remove_file(home.file(2, ".txnindex")).unwrap();
+    let log = home.open(true);
+    assert_eq!(clean(&log, &with_map(1000), NOW).unwrap(), 1);
+    assert_eq!(Vec::from_iter(consume(&log).into_keys()), [0]);
+}

@@ -575,11 +575,6 @@ fn a_corrupt_transaction_index_of_a_flushed_segment_is_rebuilt_from_the_log() {
             _ => flip(&path, 1),
         }
         let log = home.open(true);
-        if damage == "missing" {
-            // As in Kafka, a missing transaction index means no aborted transactions, so only the scrub can detect its loss.
-            assert!(log.aborted_transactions(0, end).unwrap().len() < expected.len());
-            assert_eq!(scrub(&log).rebuilt, 1);
-        }
         assert_eq!(log.aborted_transactions(0, end).unwrap(), expected, "{damage}");
         assert_eq!(std::fs::read(&path).unwrap(), good, "{damage}");
         assert_eq!(scrub(&log).rebuilt, 0, "{damage}");

@@ -17,6 +17,7 @@ use super::{CleanerConfig, CleanerError, CleanerStats};
 use crate::error::{IoContext, StorageError};
 use crate::fs::file_handles::Access;
 use crate::log::Log;
+use crate::log::abort_check::CHECK_BYTES;
 use crate::producer::control::{ControlMarker, MarkerType};
 use crate::segment::offset_index::INDEX_SUFFIX;
 use crate::segment::scan::{ScanError, Scanner, StoredBatch};
@@ -148,6 +149,12 @@ impl<'a> Pass<'a> {
         dirty: Range<i64>,
         memory: &Budget,
     ) -> Result<(), CleanerError> {
+        let mut unchecked = self.log.aborts.first_unverified(dirty.start);
+        while unchecked < dirty.end {
+            let checked = self.log.retry_on_removal(|| self.log.check_aborts(unchecked..unchecked + 1))?;
+            unchecked = self.log.aborts.first_unverified(checked);
+            self.pace(CHECK_BYTES)?;
+        }
         let mut window = vec![0; WINDOW_BYTES];
         for pair in segments.windows(2) {
             if pair[0].base_offset < self.stats.end_offset && pair[1].base_offset > dirty.start {

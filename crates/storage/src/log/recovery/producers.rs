@@ -44,7 +44,7 @@ impl Loader<'_> {
             high_watermark: self.high_watermark.min(log_end),
         };
         loader.restore_snapshots(producers, snapshots, checked_from)?;
-        let aborts = Aborts::new(indexed);
+        let aborts = Aborts::new(indexed, checked_from.min(log_end));
         if checked_from == i64::MAX {
             return loader.load(producers, snapshots, log_end, i64::MAX, &mut |_, _| {}).map(|()| aborts);
         }

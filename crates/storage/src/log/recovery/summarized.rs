@@ -178,7 +178,7 @@ impl Loader<'_> {
         let mut producers = ProducerState::new(Arc::clone(&self.shared.producer_ids));
         stored_producers.iter().for_each(|entry| producers.restore(entry, options.now_ms));
         producers.set_map_end_offset(log_end);
-        let aborts = Aborts::new(if summary.may_have_aborted { &bases } else { &[] });
+        let aborts = Aborts::new(if summary.may_have_aborted { &bases } else { &[] }, log_end);
         let segments: Vec<Arc<Segment>> = std::iter::zip(bases, found.segment_bytes)
             .map(|(base, size)| Arc::new(Segment::existing(base, size, self.segment_account.add())))
             .collect();

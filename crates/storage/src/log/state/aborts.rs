@@ -1,20 +1,54 @@
 //! What is known about a log's transaction indexes without reading them.
 
+use std::ops::Range;
+
 use crate::sync::Mutex;
 
-/// The segments of a log that may have a transaction index.
+/// The most verified ranges that a log remembers. Each consumer of old records extends one.
+const MAX_VERIFIED: usize = 4;
+
+/// The segments of a log that may have a transaction index, and the batches for which the indexes are known to be complete.
 ///
-/// Invariant: a segment that is not listed has no index. No other lock is taken while the lock of this type is held.
+/// Invariant: a segment that is not listed has no index. No other lock is taken while a lock of this type is held.
 #[derive(Debug)]
 pub(in crate::log) struct Aborts {
     /// The base offset of each such segment in ascending order, and how many entries its index must have at least.
     indexes: Mutex<Vec<(i64, u64)>>,
+    /// This process has indexed or recovered every abort marker from this offset on.
+    pub(in crate::log) unverified_end: i64,
+    /// Disjoint ranges of earlier offsets whose aborted batches the indexes list.
+    verified: Mutex<Vec<Range<i64>>>,
 }
 
 impl Aborts {
     /// `indexed` are the ascending base offsets of the segments that may have an index.
-    pub(in crate::log) fn new(indexed: &[i64]) -> Self {
-        Self { indexes: Mutex::new(indexed.iter().map(|base_offset| (*base_offset, 0)).collect()) }
+    pub(in crate::log) fn new(indexed: &[i64], unverified_end: i64) -> Self {
+        let indexes = Mutex::new(indexed.iter().map(|base_offset| (*base_offset, 0)).collect());
+        Self { indexes, unverified_end, verified: Mutex::default() }
+    }
+
+    /// The first offset from `offset` on whose batch may be aborted without an index entry, or `i64::MAX`.
+    pub(in crate::log) fn first_unverified(&self, offset: i64) -> i64 {
+        if offset >= self.unverified_end {
+            return i64::MAX;
+        }
+        let first = self.verified.lock().iter().find(|it| it.contains(&offset)).map_or(offset, |it| it.end);
+        if first < self.unverified_end { first } else { i64::MAX }
+    }
+
+    pub(in crate::log) fn mark_verified(&self, mut offsets: Range<i64>) {
+        let mut verified = self.verified.lock();
+        verified.retain(|other| {
+            let is_apart = other.end < offsets.start || offsets.end < other.start;
+            if !is_apart {
+                offsets = offsets.start.min(other.start)..offsets.end.max(other.end);
+            }
+            is_apart
+        });
+        if verified.len() == MAX_VERIFIED {
+            verified.remove(0);
+        }
+        verified.push(offsets);
     }
 
     pub(in crate::log) fn has_indexes(&self) -> bool {
@@ -50,6 +84,6 @@ impl Aborts {
     }
 
     pub(in crate::log) fn memory_bytes(&self) -> usize {
-        self.indexes.lock().capacity() * size_of::<(i64, u64)>()
+        self.indexes.lock().capacity() * size_of::<(i64, u64)>() + MAX_VERIFIED * size_of::<Range<i64>>()
     }
 }
