@@ -71,7 +71,8 @@ impl Broker {
         planted: Option<Planted>,
         now_ms: i64,
     ) -> Result<Self, StorageError> {
-        let (logs, log) = machine.open(now_ms)?;
+        let was_kafka = planted == Some(Planted::IgnoresGap) || machine.incarnation % 4 == 3;
+        let (logs, log) = machine.open(was_kafka, now_ms)?;
         Ok(Broker {
             id,
             planted,

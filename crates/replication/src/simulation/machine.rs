@@ -48,12 +48,29 @@ impl Machine {
         Machine { disk, planned_crash: None, promised_end: 0, incarnation: 0, config, root }
     }
 
-    pub(super) fn open(&mut self, now_ms: i64) -> Result<(LogManager, Arc<Log>), StorageError> {
+    pub(super) fn open(
+        &mut self,
+        was_kafka: bool,
+        now_ms: i64,
+    ) -> Result<(LogManager, Arc<Log>), StorageError> {
         self.incarnation += 1;
         let limits =
             LogManagerConfig { recovery_threads: 1, probe_interval_ms: PROBE_MS, ..Default::default() };
-        let logs =
-            LogManager::lock(&Disk::with_hook(self.disk.clone()), std::slice::from_ref(&self.root), &limits)?;
+        let disk = Disk::with_hook(self.disk.clone());
+        if was_kafka {
+            // Kafka writes no roll markers, so in its logs only the leader can tell a lost end of a segment from compaction.
+            for path in fs::read_dir(self.root.join("t-0")).into_iter().flatten().map(|it| it.unwrap().path())
+            {
+                if path.to_string_lossy().ends_with(".rolled.deleted") {
+                    disk.remove_file(&path).map_err(|source| StorageError::Io {
+                        action: "remove",
+                        path,
+                        source,
+                    })?;
+                }
+            }
+        }
+        let logs = LogManager::lock(&disk, std::slice::from_ref(&self.root), &limits)?;
         logs.enable_replication();
         if let Some((_, error)) = logs.load(&*self, now_ms, &|_, _| {})?.failed.pop() {
             return Err(error);

@@ -68,13 +68,17 @@ impl Loader<'_> {
         Ok(!self.is_contiguous())
     }
 
-    /// Whether recovery accepts an offset gap between `segments[index]` and the next segment. Without a recovery point it
-    /// always does: the segments may come from another broker, and compaction may have removed just the last records of one.
+    /// Whether recovery accepts an offset gap between `segments[index]` and the next segment. It never does before a roll
+    /// marker. Otherwise it always does without a recovery point: the segments may come from another broker, and compaction
+    /// may have removed just the last records of one.
     pub(super) fn allows_gap_after(
         &self,
         segments: &[Arc<Segment>],
         index: usize,
     ) -> Result<bool, StorageError> {
+        if segments.get(index + 1).is_some_and(|next| next.has_roll_marker()) {
+            return Ok(false);
+        }
         if !self.allows_gap(segments, index)? && self.options.recovery_point < 0 {
             tracing::warn!(partition = %self.name(), "segments have a gap and no recovery point; treating the log as compacted");
             self.treat_as_compacted();

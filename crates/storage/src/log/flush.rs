@@ -229,6 +229,9 @@ impl Log {
                 }
                 self.publish_flush(&mut writer, log_end, now_ms);
             }
+            if wait {
+                self.all_segments().iter().try_for_each(|segment| self.remove_roll_marker(segment))?;
+            }
             writer.closed = true;
         }
         // Release the sync lock before taking the log out of service. That step takes the lock for removing files, which

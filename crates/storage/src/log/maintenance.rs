@@ -356,6 +356,7 @@ impl Log {
             let path = place.path(suffix);
             disk.remove_file(&path).context("remove", &path)?;
         }
+        self.remove_roll_marker(segment)?;
         self.aborts.update_entry_count(segment.base_offset, |_| 0);
         self.integrity.retain_damages(|damage| damage.segment_base_offset != segment.base_offset);
         Ok(())

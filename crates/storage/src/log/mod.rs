@@ -35,6 +35,7 @@ pub(crate) mod recovery;
 mod repair;
 pub(crate) mod replicated;
 mod roll;
+mod roll_marker;
 #[cfg(test)]
 mod schedules;
 pub(crate) mod scrub;
@@ -198,6 +199,8 @@ pub struct Log {
     dir: PathBuf,
     /// The log belongs to a cluster member rather than a standalone server.
     is_replicated: bool,
+    /// [`LogOptions::synced_appends`].
+    has_synced_appends: bool,
     config: RwLock<Arc<LogConfig>>,
     writer: Mutex<Writer, WRITER>,
     segments: SegmentList,
@@ -428,8 +431,9 @@ impl Log {
     }
 
     /// The first offset of a gap that recovery found between two segments of a compacted log, above its recovery point.
-    /// Compaction leaves such gaps, but so does a power failure that loses the end of a segment and keeps the next one. Only
-    /// another replica can tell the two apart. A cluster member finds the gap again after each restart, until it is forgotten.
+    /// Compaction leaves such gaps, but so does a power failure that loses the end of a segment and keeps the next one. Without
+    /// a roll marker, as in a log of Kafka, only another replica can tell the two apart.
+    /// A cluster member finds the gap again after each restart, until it is forgotten.
     pub fn unverified_gap(&self) -> Option<i64> {
         Some(self.integrity.unverified_gap())
             .filter(|gap| (self.local_start_offset()..self.log_end_offset().get()).contains(gap))

@@ -13,6 +13,7 @@ use crate::config::LogConfig;
 use crate::counters::count;
 use crate::error::StorageError;
 use crate::fs::file_handles::Access;
+use crate::log::roll_marker::ROLL_MARKER_SUFFIX;
 use crate::log::{Log, Writer};
 use crate::producer::snapshot;
 use crate::segment::offset_index::INDEX_SUFFIX;
@@ -222,17 +223,20 @@ impl Log {
         writer.producers.set_map_end_offset(base_offset);
         self.take_snapshot(writer)?;
         let place = self.place(base_offset);
+        let has_marker =
+            self.mark_roll(&old, base_offset).map_err(|error| self.io_error("create", base_offset, error))?;
         let segment = Segment::create(place, counted).map_err(|error| {
             // Remove the new files. The log may continue in the old segment, and after a restart an empty segment
             // inside its offset range would hide records.
             if base_offset != old.base_offset {
-                for suffix in [LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX] {
+                for suffix in [LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, ROLL_MARKER_SUFFIX] {
                     // If removing the new segment's file fails, the next startup sets it aside.
                     let _ = self.shared.handles.disk().remove_file(&place.path(suffix));
                 }
             }
             self.io_error("create", base_offset, error)
         })?;
+        segment.set_roll_marker(has_marker);
         let segment = Arc::new(segment);
         self.segments.roll(&old, Arc::clone(&segment));
         self.recent.lock().clear();

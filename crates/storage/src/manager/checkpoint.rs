@@ -95,6 +95,14 @@ impl LogManager {
             }
         }
         last.deleted.clear();
+        let logs: Vec<_> =
+            self.logs.read().values().filter(|log| Arc::ptr_eq(log.log_dir(), dir)).cloned().collect();
+        for log in logs {
+            // A marker that stays is still true, and the cleaner does not go on without removing it.
+            if let Err(error) = log.remove_roll_markers() {
+                tracing::warn!(partition = %log.topic_partition(), %error, "cannot remove a roll marker");
+            }
+        }
         Ok(())
     }
 

@@ -26,7 +26,7 @@ use crate::segment::quota::Counted;
 use crate::segment::scan::{LOOKUP_WINDOW_BYTES, SCAN_WINDOW_BYTES, ScanError, Scanner, StoredBatch};
 use crate::segment::time_index::{TimeIndex, TimestampOffset};
 use crate::sync::rank::INDEX_REBUILD;
-use crate::sync::{AtomicU64, Mutex};
+use crate::sync::{AtomicBool, AtomicU64, Mutex};
 
 /// The file name suffix of a segment's log file.
 pub const LOG_SUFFIX: &str = ".log";
@@ -95,6 +95,8 @@ pub(crate) struct SegmentEnd {
 pub(crate) struct Segment {
     pub(crate) base_offset: i64,
     size: AtomicU64,
+    /// Whether the segment has the file that `log/roll_marker.rs` describes.
+    has_roll_marker: AtomicBool,
     slot: Arc<HandleSlot>,
     pub(crate) offset_index: OffsetIndex,
     pub(crate) time_index: TimeIndex,
@@ -112,6 +114,7 @@ impl Segment {
         let segment = Self {
             base_offset: place.base_offset,
             size: AtomicU64::new(0),
+            has_roll_marker: AtomicBool::new(false),
             slot: Arc::default(),
             offset_index: OffsetIndex::empty(),
             time_index: TimeIndex::empty(),
@@ -133,6 +136,7 @@ impl Segment {
         Self {
             base_offset,
             size: AtomicU64::new(size),
+            has_roll_marker: AtomicBool::new(false),
             slot: Arc::default(),
             offset_index: OffsetIndex::existing(),
             time_index: TimeIndex::existing(),
@@ -149,6 +153,14 @@ impl Segment {
 
     pub(crate) fn set_size_bytes(&self, size: u64) {
         self.size.store(size, Ordering::Release);
+    }
+
+    pub(crate) fn has_roll_marker(&self) -> bool {
+        self.has_roll_marker.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_roll_marker(&self, is_present: bool) {
+        self.has_roll_marker.store(is_present, Ordering::Release);
     }
 
     /// The open `.log` file. It may be longer than [`Self::size_bytes`].

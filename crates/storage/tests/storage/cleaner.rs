@@ -186,6 +186,7 @@ fn assert_sound(log: &Arc<Log>) {
 
 fn leftovers(home: &Home) -> Vec<String> {
     let names = Disk::new().list(&home.dir()).unwrap().into_iter().map(|(name, _)| name);
+    let names = names.filter(|name| !name.ends_with(".rolled.deleted"));
     names.filter(|name| [".cleaned", ".swap", ".deleted"].iter().any(|end| name.ends_with(end))).collect()
 }
 
@@ -542,6 +543,8 @@ fn a_transaction_stays_open_if_a_power_failure_takes_its_marker_but_not_the_next
     drop(log);
     home.write_segment(0, &without_marker);
     assert!(home.file(3, ".snapshot").exists());
+    // In a log of Kafka, nothing shows that the cleaner has not made the gap.
+    std::fs::remove_file(home.file(3, ".rolled.deleted")).unwrap();
 
     // The second recovery begins after the gap, so it has the producers from the snapshot.
     home.recovery_point = home.open(false).flush(NOW).unwrap().get();
@@ -614,4 +617,35 @@ fn an_aborted_value_replaces_no_committed_one_after_the_index_beyond_the_pass_wa
     let log = home.open(true);
     assert_eq!(clean(&log, &with_map(1000), NOW).unwrap(), 1);
     assert_eq!(Vec::from_iter(consume(&log).into_keys()), [0]);
+}
+
+#[test]
+fn a_gap_before_a_rolled_segment_ends_the_log_unless_a_cleaner_may_have_made_it() {
+    for (config, is_checkpointed) in [(compacted(1 << 20), true), (LogConfig::default(), false)] {
+        for has_other_broker_run in [false, true] {
+            let root = tempfile::tempdir().unwrap();
+            let (manager, log) = start(root.path(), &config);
+            Batch::transactional(1, 1, 0, 0).append(&log).unwrap();
+            log.flush(NOW).unwrap();
+            if is_checkpointed {
+                manager.checkpoint().unwrap();
+            }
+            let (dir, synced_bytes) = (log.dir().to_owned(), log.size_bytes());
+            Batch::marker(1, 0, false, 0).append(&log).unwrap();
+            log.roll(NOW).unwrap();
+            Batch::marker(1, 0, true, 0).append(&log).unwrap();
+            drop((log, manager));
+            let first = std::fs::File::options().write(true).open(dir.join("00000000000000000000.log"));
+            first.unwrap().set_len(synced_bytes).unwrap();
+            if has_other_broker_run {
+                std::fs::remove_file(dir.join("00000000000000000002.rolled.deleted")).unwrap();
+            }
+            let (manager, log) = start(root.path(), &config);
+            assert_eq!(log.log_end_offset().get(), if has_other_broker_run { 3 } else { 1 });
+            log.roll(NOW).unwrap();
+            manager.close(1, NOW).unwrap();
+            let names = Disk::new().list(&dir).unwrap();
+            assert!(!names.iter().any(|(name, _)| name.contains(".rolled")), "{names:?}");
+        }
+    }
 }

@@ -37,6 +37,10 @@ impl Log {
             return Err(CleanerError::Interrupted);
         }
         self.prepare_for_gaps()?;
+        if self.remove_roll_markers()? {
+            // Not simulated: a file system that reorders the changes of a directory could keep a marker and the swap.
+            disk.sync_dir(&self.dir).context("sync", &self.dir)?;
+        }
         let swapped =
             self.stage(output).map_err(CleanerError::from).and_then(|()| self.replace(group, output));
         let renamed_indexes = match swapped {

@@ -11,6 +11,7 @@ use crate::error::{IoContext, StorageError};
 use crate::fs::disk::Disk;
 use crate::fs::file_handles::FileHandles;
 use crate::log::leader_epoch::LEADER_EPOCH_CHECKPOINT;
+use crate::log::roll_marker::ROLL_MARKER_SUFFIX;
 use crate::producer::snapshot;
 use crate::segment::index_file::Place;
 use crate::segment::offset_index::INDEX_SUFFIX;
@@ -30,6 +31,7 @@ pub(crate) struct Files {
     pub(crate) segments: Vec<i64>,
     pub(crate) snapshots: Vec<i64>,
     pub(crate) transaction_indexes: Vec<i64>,
+    pub(crate) roll_markers: Vec<i64>,
 }
 
 /// The offset in the name of a file: its first twenty digits. Names are untrusted.
@@ -55,7 +57,8 @@ impl Listing {
         self.files.snapshots.sort_unstable();
         let has_orphans =
             self.indexes.iter().flatten().any(|offset| self.files.segments.binary_search(offset).is_err());
-        (!self.has_swaps && !self.has_leftovers && !has_orphans).then_some(self.files)
+        (!self.has_swaps && !self.has_leftovers && !has_orphans && self.files.roll_markers.is_empty())
+            .then_some(self.files)
     }
 }
 
@@ -72,6 +75,7 @@ pub(crate) fn list(disk: &Disk, dir: &Path) -> std::io::Result<Listing> {
         _ if is_dir => {}
         Some((offset, LOG_SUFFIX)) => listing.files.segments.push(offset),
         Some((offset, snapshot::SNAPSHOT_SUFFIX)) => listing.files.snapshots.push(offset),
+        Some((offset, ROLL_MARKER_SUFFIX)) => listing.files.roll_markers.push(offset),
         Some((offset, suffix))
             if let Some(kind) = INDEX_SUFFIXES.iter().position(|known| *known == suffix) =>
         {
@@ -106,6 +110,10 @@ pub(crate) fn remove_leftovers(disk: &Disk, dir: &Path, mut listing: Listing) ->
     files.segments.sort_unstable();
     files.snapshots.sort_unstable();
     files.transaction_indexes.sort_unstable();
+    files.roll_markers.sort_unstable();
+    for offset in files.roll_markers.iter().filter(|offset| files.segments.binary_search(offset).is_err()) {
+        remove(disk, &dir.join(format!("{offset:020}{ROLL_MARKER_SUFFIX}")))?;
+    }
     for (offsets, suffix) in listing.indexes.iter().zip(INDEX_SUFFIXES) {
         for offset in offsets.iter().filter(|offset| files.segments.binary_search(offset).is_err()) {
             let path = dir.join(format!("{offset:020}{suffix}"));
@@ -122,7 +130,7 @@ fn is_leftover(name: &str) -> bool {
     let of_ours = |name: &str| {
         name == LEADER_EPOCH_CHECKPOINT || name == PARTITION_METADATA || offset_of(name).is_some()
     };
-    if name.contains(".checkpoint") {
+    if name.contains(".checkpoint") || name.ends_with(ROLL_MARKER_SUFFIX) {
         return false;
     }
     [DELETED_SUFFIX, CLEANED_SUFFIX, TEMPORARY_SUFFIX]
@@ -229,7 +237,7 @@ pub(crate) fn set_aside(disk: &Disk, place: Place<'_>) -> Result<(), StorageErro
             other => other.context("rename", &from)?,
         }
     }
-    Ok(())
+    remove(disk, &place.path(ROLL_MARKER_SUFFIX))
 }
 
 /// Removes the producer snapshots above `end`, from where the log may lack batches. Truncated offsets may be rewritten with

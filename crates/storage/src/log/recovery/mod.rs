@@ -148,6 +148,7 @@ impl Log {
             topic_id: options.topic_id,
             dir: options.dir,
             is_replicated,
+            has_synced_appends: options.synced_appends,
             config: RwLock::new(options.config),
             writer: Mutex::new(writer),
             segments: SegmentList::new(loaded.segments),

@@ -132,7 +132,9 @@ impl Loader<'_> {
         for base_offset in base_offsets {
             let path = self.place(*base_offset).path(LOG_SUFFIX);
             let length = disk.length(&path).context("stat", &path)?;
-            segments.push(Arc::new(Segment::existing(*base_offset, length, self.segment_account.add())));
+            let segment = Segment::existing(*base_offset, length, self.segment_account.add());
+            segment.set_roll_marker(files.roll_markers.binary_search(base_offset).is_ok());
+            segments.push(Arc::new(segment));
         }
         let mut window = vec![0; LOOKUP_WINDOW_BYTES];
         self.set_aside_failed_rolls(&mut segments, &mut window)?;

@@ -116,8 +116,7 @@ impl World {
         if let Some((_, error)) = manager.load(&self.metadata, NOW, &|_, _| {})?.failed.pop() {
             return Err(error.into());
         }
-        self.attach(manager)?;
-        Ok(self.manager().checkpoint()?)
+        self.attach(manager)
     }
 
     /// Makes `manager` the running process, with the log that it has for the partition now.

@@ -42,8 +42,8 @@ impl World {
             if !self.disk.is_stopped() {
                 self.disk.resume();
                 started.map_err(|error| format!("the startup fails: {error}"))?;
-                // A follower may be restarted again before it has reached its leader.
-                if self.metadata.settings.is_replica && random.u8(..4) == 0 {
+                // A broker may be restarted again before it has served a request.
+                if random.u8(..4) == 0 {
                     self.manager().flush_due(NOW, &|_| true);
                     let ended = if random.bool() {
                         self.manager().close(1, NOW)
@@ -119,16 +119,7 @@ impl World {
         let missing = check::first_missing(&log, &stored, &history, &self.model);
         let before = std::mem::replace(&mut self.model.history, history.clone());
         self.model.truncated.push(before);
-        if let Some(offset) = missing {
-            // A compacted log cannot tell a lost end of a segment from compaction. It reports the gap, and a follower truncates.
-            let is_reported = log.unverified_gap().is_some_and(|gap| gap <= offset);
-            // A standalone server has no leader to ask, so it does not keep that report through a further restart.
-            let is_reported = is_reported || !self.metadata.settings.is_replica;
-            let is_allowed = self.metadata.settings.is_compacted && offset >= written_end && is_reported;
-            require!(is_allowed, "records are lost: the log lacks offset {offset}");
-            self.truncate(offset).map_err(|error| error.to_string())?;
-            return self.verify(false);
-        }
+        require!(missing.is_none(), "records are lost: the log lacks offset {missing:?}");
         for header in &stored {
             let (offset, epoch) = (header.base_offset, log.epoch_for_offset(header.base_offset));
             let is_right = epoch == Some(header.partition_leader_epoch);
