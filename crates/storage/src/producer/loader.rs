@@ -132,19 +132,32 @@ impl ProducerLoader<'_> {
         Ok(())
     }
 
-    /// Applies the batches at `offsets` to `state`.
+    /// Applies the batches at `offsets` to `state`. The cleaner removes markers too, so after compacted batches it continues
+    /// from the snapshot of the next segment.
     pub(crate) fn replay(
         &self,
         state: &mut ProducerState,
-        _snapshots: &mut Vec<i64>,
+        snapshots: &mut Vec<i64>,
         offsets: Range<i64>,
         on_aborted: &mut dyn FnMut(i64, AbortedTxn),
     ) -> Result<(), StorageError> {
         let (disk, Range { start: from, end }) = (self.handles.disk(), offsets);
         let mut window = vec![0; scan_window_bytes(self.segments)];
         let first = self.segments.partition_point(|segment| segment.base_offset <= from).saturating_sub(1);
+        let (mut expected, mut is_compacted) = (from, false);
         for segment in self.segments.get(first..).unwrap_or_default() {
-            if segment.base_offset >= end {
+            let base_offset = segment.base_offset;
+            is_compacted |= base_offset > expected;
+            if is_compacted
+                && base_offset <= end
+                && snapshots.binary_search(&base_offset).is_ok()
+                && self.read_or_remove(snapshots, base_offset, |_| {})?
+            {
+                state.clear(base_offset);
+                snapshot::read(disk, self.dir, base_offset, |entry| state.restore(entry, self.now_ms))?;
+                (expected, is_compacted) = (base_offset, false);
+            }
+            if base_offset >= end {
                 break;
             }
             let place = Place { handles: self.handles, dir: self.dir, base_offset: segment.base_offset };
@@ -190,7 +203,13 @@ impl ProducerLoader<'_> {
                 if batch.header.base_offset >= end {
                     return Ok(());
                 }
-                if batch.header.last_offset() < from || !batch.header.has_producer_id() {
+                if batch.header.last_offset() < from {
+                    continue;
+                }
+                is_compacted |=
+                    batch.is_v2() && (batch.header.base_offset > expected || batch.header.record_count == 0);
+                expected = batch.header.next_offset();
+                if !batch.header.has_producer_id() {
                     continue;
                 }
                 let mut body = [0; MARKER_WINDOW_BYTES];

@@ -649,3 +649,40 @@ fn a_gap_before_a_rolled_segment_ends_the_log_unless_a_cleaner_may_have_made_it(
         }
     }
 }
+
+#[test]
+fn a_moved_log_does_not_reopen_a_transaction_whose_marker_was_cleaned() {
+    let mut home = Home::new(compacted(1 << 20));
+    let log = home.open(false);
+    Batch::transactional(1, 1, 0, 0).append(&log).unwrap();
+    seal(&log);
+    Batch::marker(1, 0, true, 0).append(&log).unwrap();
+    log.delete_records(1).unwrap();
+    log.apply_retention(NOW).unwrap();
+    for now_ms in [NOW, NOW + 2 * DAY] {
+        put(&log, "k", Some("v"));
+        seal(&log);
+        clean(&log, &with_map(1000), now_ms).unwrap();
+    }
+    assert!(headers(&read_all(&log, 1).unwrap()).iter().all(|it| !it.is_control()));
+    drop(log);
+    home.recovery_point = -1;
+    let log = home.open(false);
+    assert_eq!(log.last_stable_offset().get(), log.log_end_offset().get());
+}
+
+#[test]
+fn a_gap_that_begins_below_the_recovery_point_keeps_no_abort_without_a_marker() {
+    let home = Home { recovery_point: 2, ..Home::new(compacted(1 << 20)) };
+    let log = home.open(false);
+    Batch::transactional(1, 1, 0, 0).append(&log).unwrap();
+    let copy = std::fs::read(home.file(0, ".log")).unwrap();
+    Batch::marker(1, 0, false, 0).append(&log).unwrap();
+    put(&log, "k", Some("v"));
+    log.roll(NOW).unwrap();
+    drop(log);
+    home.write_segment(0, &copy);
+    std::fs::remove_file(home.file(3, ".rolled.deleted")).unwrap();
+    let log = home.open(false);
+    assert_eq!((log.aborted_transactions(0, 3).unwrap(), log.last_stable_offset().get()), (vec![], 0));
+}

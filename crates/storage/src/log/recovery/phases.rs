@@ -58,8 +58,10 @@ impl Loader<'_> {
         epochs.write_if_missing(disk, dir)?;
 
         // A snapshot after a gap may include batches that a power failure has lost, such as a transaction's marker.
-        // `load_producers` writes the segments' snapshots again from the batches that remain.
-        let complete_end = self.unverified_gap.get().unwrap_or(log_end);
+        // `load_producers` writes the segments' snapshots again from the batches that remain. Without a recovery point,
+        // every gap of compaction is unverified, and only the snapshots know what the cleaner has removed.
+        let complete_end =
+            self.unverified_gap.get().filter(|_| self.options.recovery_point >= 0).unwrap_or(log_end);
         let has_later_files = files.segments.last() > segments.last().map(|it| &it.base_offset)
             || files.snapshots.last() > Some(&complete_end);
         let mut snapshots = files.snapshots;
@@ -241,7 +243,8 @@ impl Loader<'_> {
             &mut log.damages,
             window,
         )?;
-        log.checked_from = flushed_base.max(log.recovery_point);
+        log.checked_from =
+            flushed_base.max(log.recovery_point.min(self.unverified_gap.get().unwrap_or(i64::MAX)));
         if end < log.recovery_point {
             count(&self.shared.counters.gaps_found, 1);
             tracing::warn!(
