@@ -508,6 +508,10 @@ impl Partition {
         self.log.active_producers(most)
     }
 
+    pub(crate) fn has_lost_abort_marker(&self, first_offset: i64) -> bool {
+        self.log.has_lost_abort_marker(first_offset)
+    }
+
     pub(crate) fn size_bytes(&self) -> u64 {
         self.log.size_bytes()
     }

@@ -21,6 +21,8 @@ pub struct OpenTransaction {
     pub index: i32,
     /// The producer's epoch in that partition.
     pub epoch: i16,
+    /// Whether the partition knows that the transaction was aborted, and has only lost the marker.
+    pub is_aborted: bool,
 }
 
 impl OpenTransaction {
@@ -65,12 +67,17 @@ impl TransactionMetadata {
         let is_stale = traces.max_epoch > self.producer.epoch
             || traces.open.iter().any(|open| open.epoch >= self.producer.epoch && !self.accounts_for(open));
         let is_committed = matches!(self.state, PrepareCommit | CompleteCommit);
-        let repairs = traces
-            .open
-            .iter()
-            .filter(|open| is_stale || self.state.is_idle() || !self.accounts_for(open))
-            .map(|open| open.markers(self.producer.id, is_committed && self.accounts_for(open)))
-            .collect();
+        let repair = |open: &OpenTransaction| {
+            if is_stale || self.state.is_idle() || !self.accounts_for(open) {
+                return Some(open.markers(self.producer.id, is_committed && self.accounts_for(open)));
+            }
+            // The state may describe a later transaction with the same epoch, which goes on after this marker.
+            let producer = Producer { epoch: open.epoch, ..self.producer };
+            let marker = Marker { producer, commit: false, bumps_epoch: false };
+            let is_earlier = open.is_aborted && self.client_version < EPOCH_BUMP_VERSION;
+            is_earlier.then(|| Markers { marker, ..open.markers(producer.id, false) })
+        };
+        let repairs = traces.open.iter().filter_map(repair).collect();
         if is_stale {
             // This repair of the transaction's state is not written to the log: the markers carry a higher epoch, so the
             // next startup reaches the same decision.

@@ -186,7 +186,8 @@ impl World {
             for (id, epoch) in view.epochs {
                 let trace = traces.entry(id).or_default();
                 trace.max_epoch = trace.max_epoch.max(epoch);
-                let open = OpenTransaction { topic: "t".into(), index: index as i32, epoch };
+                let open =
+                    OpenTransaction { topic: "t".into(), index: index as i32, epoch, is_aborted: false };
                 trace.open.extend(view.open.contains_key(&id).then_some(open));
             }
         }

@@ -196,7 +196,7 @@ fn a_lost_marker_is_written_again_and_a_lost_state_fences() {
     it.deliver();
     let open = |epoch| ProducerTraces {
         max_epoch: epoch,
-        open: vec![OpenTransaction { topic: "t".into(), index: 0, epoch }],
+        open: vec![OpenTransaction { topic: "t".into(), index: 0, epoch, is_aborted: false }],
     };
     let mut lost_marker = Fixture::load(it.log.clone(), Usage::default(), Some(open(4)));
     assert_eq!(lost_marker.add(next(producer)), Refused(ErrorCode::CONCURRENT_TRANSACTIONS));
@@ -205,6 +205,21 @@ fn a_lost_marker_is_written_again_and_a_lost_state_fences() {
     let mut lost_state = Fixture::load(it.log.clone(), Usage::default(), Some(open(5)));
     assert!(!lost_state.deliver().commit);
     assert_eq!(lost_state.end(next(producer), true, true), Refused(ErrorCode::INVALID_TXN_STATE));
+}
+
+#[test]
+fn a_lost_abort_marker_is_written_again_before_the_next_transaction_of_that_epoch_goes_on() {
+    let (mut it, producer) = Fixture::at_epoch(4);
+    it.add(producer);
+    it.end(producer, false, false);
+    it.deliver();
+    it.add(producer);
+    let open = vec![OpenTransaction { topic: "t".into(), index: 0, epoch: 4, is_aborted: true }];
+    let mut it = Fixture::load(it.log, Usage::default(), Some(ProducerTraces { max_epoch: 4, open }));
+    assert_eq!(it.shard.verify("a", producer, "t", 0), Err(ErrorCode::CONCURRENT_TRANSACTIONS));
+    assert_eq!(it.deliver(), Marker { producer, commit: false, bumps_epoch: false });
+    assert_eq!(it.end(producer, true, false), Done(producer));
+    assert!(it.deliver().commit);
 }
 
 #[test]

@@ -106,3 +106,18 @@ fn the_first_read_after_startup_checks_only_its_surroundings_and_only_once() {
         [Isolation::HighWatermark, Isolation::Committed, Isolation::Committed].map(reads_of);
     assert!((plain + 10..plain + 40).contains(&first) && second < plain + 10, "{plain}, {first}, {second}");
 }
+
+#[test]
+fn recovery_reports_an_open_transaction_whose_abort_marker_is_lost() {
+    let home = Home::default();
+    let log = home.open(false);
+    for producer_id in [1, 2] {
+        Batch::transactional(1, producer_id, 0, 0).append(&log).unwrap();
+    }
+    let synced = std::fs::read(home.file(0, ".log")).unwrap();
+    Batch::marker(2, 0, false, 0).append(&log).unwrap();
+    drop(log);
+    home.write_segment(0, &synced);
+    let log = home.open(false);
+    assert_eq!([0, 1].map(|first_offset| log.has_lost_abort_marker(first_offset)), [false, true]);
+}

@@ -14,8 +14,8 @@ use weir_coordinator::transaction::{Marker, Markers, Partitions};
 use weir_protocol::messages::ErrorCode;
 
 use crate::coordinators::groups::{Groups, OFFSETS_TOPIC};
-use crate::replica::Topics;
 use crate::replica::errors::storage_code;
+use crate::replica::{Partition, Topics};
 use crate::runtime::now_ms;
 use crate::telemetry::Telemetry;
 
@@ -98,9 +98,29 @@ impl LocalMarkers {
         }
         let partition = self.topics.led_partition(topic, index, -1)?;
         partition.check_min_isr(partition.replication_status().min_isr as i32)?;
-        if topic == OFFSETS_TOPIC {
-            return self.groups.end_transaction(index, marker, coordinator_epoch).await;
+        match topic {
+            OFFSETS_TOPIC => self.groups.end_transaction(index, marker, coordinator_epoch).await?,
+            _ => self.append(appending, &partition, marker, coordinator_epoch).await?,
         }
+        // Only this marker separates the aborted records from the producer's next transaction. If a power failure took its
+        // only copy, that transaction would commit them.
+        if !marker.commit && !marker.bumps_epoch && partition.replication_status().isr_size <= 1 {
+            let _alone = appending.lock().await;
+            partition.disk.syncs.run(|| partition.flush(now_ms())).await.map_err(|error| {
+                self.telemetry.storage_failed("sync a transaction marker", partition.name(), &error);
+                storage_code(&error)
+            })?;
+        }
+        Ok(())
+    }
+
+    async fn append(
+        &self,
+        appending: &Mutex<()>,
+        partition: &Arc<Partition>,
+        marker: Marker,
+        coordinator_epoch: i32,
+    ) -> Result<(), ErrorCode> {
         let (leader_epoch, now_ms) = (partition.leader_epoch(), now_ms());
         let append = async {
             let _alone = appending.lock().await;

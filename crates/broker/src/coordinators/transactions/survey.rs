@@ -67,6 +67,7 @@ impl Transactions {
                             topic: Arc::clone(&topic.name),
                             index,
                             epoch,
+                            is_aborted: partition.has_lost_abort_marker(producer.current_txn_start_offset),
                         }));
                     }
                 }

@@ -44,15 +44,20 @@ impl Loader<'_> {
             high_watermark: self.high_watermark.min(log_end),
         };
         loader.restore_snapshots(producers, snapshots, checked_from)?;
-        let aborts = Aborts::new(indexed, checked_from.min(log_end));
+        let mut aborts = Aborts::new(indexed, checked_from.min(log_end));
         if checked_from == i64::MAX {
             return loader.load(producers, snapshots, log_end, i64::MAX, &mut |_, _| {}).map(|()| aborts);
         }
         let first = segments.partition_point(|segment| segment.base_offset <= checked_from).saturating_sub(1);
         let first_base = segments.get(first).map_or(0, |segment| segment.base_offset);
-        let mut indexes = BTreeMap::new();
+        let (mut indexes, mut unended) = (BTreeMap::new(), Vec::new());
         for base_offset in indexed.iter().filter(|it| **it >= first_base) {
-            indexes.insert(*base_offset, self.read_transaction_index(*base_offset, checked_from)?);
+            let index = self.read_transaction_index(*base_offset, checked_from, |entry| {
+                if entry.first_offset < log_end && entry.last_offset >= log_end {
+                    unended.push(*entry);
+                }
+            })?;
+            indexes.insert(*base_offset, index);
         }
         // A log with aborts is replayed from the start of the segment, as in Kafka, because its index may be an older copy.
         let has_base_snapshot = first_base == 0 || snapshots.binary_search(&first_base).is_ok();
@@ -67,6 +72,12 @@ impl Loader<'_> {
                 }
             }
         })?;
+        unended.retain(|it| {
+            producers
+                .active_producer(it.producer_id)
+                .is_some_and(|open| open.current_txn_start_offset == it.first_offset)
+        });
+        aborts.lost_markers = unended.iter().map(|it| it.first_offset).collect();
         for (base_offset, index) in
             indexes.into_iter().filter(|(_, it)| it.is_corrupt || it.stored != it.replayed)
         {
@@ -89,10 +100,16 @@ impl Loader<'_> {
         Ok(aborts)
     }
 
-    /// Reads the index of a segment that is recovered from the offset `checked_from` on.
-    fn read_transaction_index(&self, base_offset: i64, checked_from: i64) -> Result<Compared, StorageError> {
+    /// Reads the index of a segment that is recovered from the offset `checked_from` on, and passes its entries to `each`.
+    fn read_transaction_index(
+        &self,
+        base_offset: i64,
+        checked_from: i64,
+        mut each: impl FnMut(&AbortedTxn),
+    ) -> Result<Compared, StorageError> {
         let mut index = Compared::default();
         let read = Reader::open(self.place(base_offset))?.for_each_below(i64::MAX, |entry| {
+            each(entry);
             if entry.last_offset < checked_from {
                 index.kept_end = entry.last_offset + 1;
             } else {

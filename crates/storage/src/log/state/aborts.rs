@@ -18,13 +18,15 @@ pub(in crate::log) struct Aborts {
     pub(in crate::log) unverified_end: i64,
     /// Disjoint ranges of earlier offsets whose aborted batches the indexes list.
     verified: Mutex<Vec<Range<i64>>>,
+    /// The first offsets of the transactions that recovery found open, although an index listed them as aborted.
+    pub(in crate::log) lost_markers: Box<[i64]>,
 }
 
 impl Aborts {
     /// `indexed` are the ascending base offsets of the segments that may have an index.
     pub(in crate::log) fn new(indexed: &[i64], unverified_end: i64) -> Self {
         let indexes = Mutex::new(indexed.iter().map(|base_offset| (*base_offset, 0)).collect());
-        Self { indexes, unverified_end, verified: Mutex::default() }
+        Self { indexes, unverified_end, verified: Mutex::default(), lost_markers: Box::default() }
     }
 
     /// The first offset from `offset` on whose batch may be aborted without an index entry, or `i64::MAX`.
