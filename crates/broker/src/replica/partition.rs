@@ -508,6 +508,10 @@ impl Partition {
         self.log.active_producers(most)
     }
 
+    pub(crate) fn recovered_end(&self) -> Option<i64> {
+        self.log.recovered_end()
+    }
+
     pub(crate) fn has_lost_abort_marker(&self, first_offset: i64) -> bool {
         self.log.has_lost_abort_marker(first_offset)
     }

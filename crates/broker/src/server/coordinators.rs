@@ -74,7 +74,8 @@ pub(super) fn build(dependencies: Dependencies<'_>) -> Coordinators {
     services
         .free_memory
         .get_or_init(|| Box::new(move || evicting.upgrade().is_some_and(|it| it.evict_for_load())));
-    let share_states = ShareStates::beside(&groups, config, peers, &budgets.share_calls);
+    let share_states =
+        ShareStates::beside(&groups, Arc::clone(&markers.topics), config, peers, &budgets.share_calls);
     Coordinators { groups, transactions, markers, share_states }
 }
 

@@ -163,6 +163,31 @@ impl ShareShard {
         (self.refusal, self.next_tick_ms) = (None, now_ms.saturating_add(self.snapshot_interval_ms));
     }
 
+    /// Forgets the state of the records that a crash has lost, so that the records which get their offsets are delivered.
+    /// `recovered_end` gives the first such offset of a partition. It applies to the state whose snapshot is below
+    /// `startup_offset`, and so was not used since the crash.
+    pub fn forget_lost(
+        &mut self,
+        now_ms: i64,
+        startup_offset: i64,
+        recovered_end: impl Fn(&ShareKey) -> Option<i64>,
+    ) -> ShareEffects {
+        let truncate =
+            |key: &ShareKey, entry: &Entry| Some((key.clone(), entry.state.truncated(recovered_end(key)?)?));
+        let truncated: Vec<_> = self
+            .entries
+            .iter()
+            .filter(|(_, it)| it.snapshot_offset < startup_offset)
+            .filter_map(|(key, entry)| truncate(key, entry))
+            .collect();
+        let (mut effects, wall_ms) = (ShareEffects::default(), self.usage.wall_ms(now_ms));
+        for (key, state) in truncated {
+            let record = self.put(&key, state).snapshot(&key, wall_ms);
+            self.append(&key, (record, true), None, &mut effects);
+        }
+        effects
+    }
+
     /// Handles a command. Its response is in the effects of this call or of a later one.
     pub fn handle(
         &mut self,

@@ -111,6 +111,27 @@ impl Default for ShareState {
     }
 }
 
+impl ShareState {
+    /// This state without the offsets from `end` on, or `None` if it has none of them.
+    pub(super) fn truncated(&self, end: i64) -> Option<Self> {
+        if self.start_offset <= end && self.batches.iter().all(|it| it.last_offset < end) {
+            return None;
+        }
+        let kept = self.batches.iter().filter(|it| it.first_offset < end);
+        let batches: Vec<_> =
+            kept.map(|it| StateBatch { last_offset: it.last_offset.min(end - 1), ..*it }).collect();
+        let is_done = |it: &&StateBatch| {
+            matches!(
+                DeliveryState::from_code(it.delivery_state),
+                DeliveryState::Acknowledged | DeliveryState::Archived
+            )
+        };
+        let done: i64 = batches.iter().filter(is_done).map(|it| it.last_offset - it.first_offset + 1).sum();
+        let delivery_complete_count = done.try_into().unwrap_or(i32::MAX);
+        Some(Self { start_offset: self.start_offset.min(end), delivery_complete_count, batches, ..*self })
+    }
+}
+
 /// Merges state batches into sorted, disjoint ones from `start_offset` on. Where they overlap, the higher delivery count
 /// wins, and then the higher delivery state, so the order of updates does not matter. Input is untrusted.
 pub(super) fn combine<'a>(

@@ -57,6 +57,32 @@ impl Coordinator {
 }
 
 #[test]
+fn the_state_of_lost_records_is_forgotten_durably() {
+    let mut it = Coordinator::new(Usage::default());
+    let done = |last_offset| {
+        vec![StateBatch { first_offset: 102, last_offset, delivery_state: 2, delivery_count: 1 }]
+    };
+    for partition in 0..3 {
+        it.call(partition, StateCommand::Initialize(0, 0), false).unwrap();
+        let state = ShareState {
+            start_offset: 100,
+            delivery_complete_count: 8,
+            batches: done(109),
+            ..Default::default()
+        };
+        it.call(partition, StateCommand::Write(state), false).unwrap();
+    }
+    let startup_offset = it.log.len() as i64;
+    let effects = it.shard.forget_lost(0, startup_offset, |key| Some([40, 105, 110][key.partition as usize]));
+    it.apply_effects(effects, false);
+    it.prune_and_restart();
+    let states = [0, 1, 2].map(|partition| it.call(partition, StateCommand::Read(0), false).unwrap());
+    assert!(it.shard.forget_lost(0, startup_offset, |_| Some(0)).appends.is_empty(), "state in use is kept");
+    let found = states.map(|it| (it.start_offset, it.delivery_complete_count, it.batches));
+    assert_eq!(found, [(40, 0, Vec::new()), (100, 3, done(104)), (100, 8, done(109))]);
+}
+
+#[test]
 fn combined_batches_have_the_highest_rank_of_each_offset() {
     let mut rng = weir_testkit::rng();
     for _ in 0..2_000 {

@@ -222,6 +222,7 @@ pub struct Log {
     last_append_ms: AtomicI64,
     segment_account: Arc<SegmentAccount>,
     origin: recovery::summarized::Origin,
+    recovered_end: Option<i64>,
 }
 
 impl std::fmt::Debug for Log {
@@ -276,6 +277,12 @@ impl Log {
     /// The offset that the next record will get.
     pub fn log_end_offset(&self) -> LogEndOffset {
         LogEndOffset(self.offsets.log_end())
+    }
+
+    /// The log end offset that recovery found, if the log was opened after a crash. Any later records from before the crash
+    /// are lost, and new ones have their offsets.
+    pub fn recovered_end(&self) -> Option<i64> {
+        self.recovered_end
     }
 
     /// The first offset that is not on all in-sync replicas; with one replica the log end offset.

@@ -2,8 +2,10 @@
 
 mod persister;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use weir_budget::Budget;
 use weir_coordinator::share::{ShareEffects, ShareKey, ShareShard, ShareState, StateCommand};
 use weir_coordinator::{AppendError, AppendId, ReplayError, Token, UncommittedIds, Usage};
@@ -16,7 +18,7 @@ use super::charge::StateCharge;
 use super::groups::Groups;
 use super::runtime::{self, BatchKind, Coordinator, Runtime, Services, Step};
 use crate::net::peer::Peers;
-use crate::replica::Partition;
+use crate::replica::{Partition, Topics};
 
 /// The topic that holds the delivery state of share groups.
 pub(crate) const SHARE_STATE_TOPIC: &str = "__share_group_state";
@@ -28,6 +30,9 @@ pub(crate) struct ShareCoordinator {
     usage: Arc<Usage>,
     charge: Arc<StateCharge>,
     services: Services,
+    topics: Arc<Topics>,
+    /// The log end offset of each shard when it was first loaded.
+    startup_offsets: Mutex<BTreeMap<i32, i64>>,
     node_id: i32,
     peers: Option<Peers>,
     dead_letter_peers: Option<Peers>,
@@ -40,6 +45,7 @@ impl ShareStates {
     /// `peers` are leased from `calls`.
     pub(crate) fn beside(
         groups: &Groups,
+        topics: Arc<Topics>,
         config: &BrokerConfig,
         peers: Option<&Peers>,
         calls: &Budget,
@@ -48,6 +54,8 @@ impl ShareStates {
             usage: Arc::clone(&groups.coordinator.usage),
             charge: Arc::clone(&groups.coordinator.charge),
             services: groups.services.clone(),
+            topics,
+            startup_offsets: Mutex::default(),
             node_id: config.node_id(),
             peers: peers.map(|it| it.for_share_groups(calls)),
             dead_letter_peers: peers.map(|it| it.for_dead_letters(calls)),
@@ -139,9 +147,17 @@ impl Coordinator for ShareCoordinator {
     /// A leader's read of share state also writes, so the shard serves nothing until it is fully loaded.
     fn serve_committed(_: &mut ShareShard, _: UncommittedIds) {}
 
-    fn loaded(&self, shard: &mut ShareShard, _: &Partition, now_ms: i64) -> Vec<ShareEffects> {
+    fn loaded(&self, shard: &mut ShareShard, partition: &Partition, now_ms: i64) -> Vec<ShareEffects> {
         shard.loaded(now_ms);
-        vec![ShareEffects::default()]
+        // In a cluster, another broker may have changed the state since this one recovered its logs.
+        if self.peers.is_some() {
+            return vec![ShareEffects::default()];
+        }
+        let startup_offset =
+            *self.startup_offsets.lock().entry(partition.index()).or_insert(partition.log_end_offset().get());
+        let recovered_end =
+            |key: &ShareKey| self.topics.by_id(key.topic_id)?.partition(key.partition)?.recovered_end();
+        vec![shard.forget_lost(now_ms, startup_offset, recovered_end)]
     }
 
     fn append_done(
