@@ -3,6 +3,7 @@
 import ctypes
 import json
 import os
+import shutil
 import signal
 import socket
 
@@ -76,6 +77,25 @@ def test_weir_does_not_vote_and_restarts_its_controller(test):
         leader.start()
         cluster.wait_in_sync(topic)
         test.prove("over SASL_SSL: one controller and three brokers are no majority; killed controllers return; a taken port refuses startup")
+
+
+@pytest.mark.seconds(90)
+def test_a_node_that_has_lost_its_disk_votes_only_once_the_others_have_a_quorum(test):
+    with Cluster(test, controllers=0, controller_properties=CONTROLLER) as cluster:
+        topic, emptied = cluster.create_topic([[1, 2, 3]]), cluster[2]
+        for node in emptied, cluster[1]:
+            node.kill()
+        # Until then, a leader may rightly report that it and node 1 have all committed records.
+        wait_until(lambda: not cluster.quorum(), "the quorum has no leader")
+        shutil.rmtree(emptied.data)
+        properties = emptied.properties | {"cluster.id": jvm.CLUSTER_ID}
+        emptied.properties = properties | {"initial.broker.registration.timeout.ms": 2000}
+        contains(emptied.start_fails(), "could help to elect a controller", "node 1 at", "node 3 at")
+        check(not (emptied.data / "meta.properties").exists(), "the directory was formatted")
+        emptied.properties = properties
+        cluster.start()
+        cluster.wait_in_sync(topic)
+        test.prove("with one other voter, the node stays unformatted; with both, it joins and copies its replica")
 
 
 def apache(node):

@@ -12,9 +12,10 @@ use weir_metadata::properties::{BrokerConfig, keys};
 use weir_storage::{LogManager, StorageError};
 
 use super::error::ServerError;
-use super::{children, config, directories};
+use super::{children, config, directories, new_voter};
 use crate::cluster::member::millis;
 use crate::cluster::quorum;
+use crate::plan::Memory;
 use crate::telemetry::{LogLimiter, progress};
 
 /// How long the controller of a killed weir may take to exit.
@@ -63,6 +64,7 @@ fn audit(denial: &Denial<'_>) {
 pub(super) async fn start_controller(
     config: &BrokerConfig,
     logs: &LogManager,
+    memory: &Memory,
 ) -> Result<Option<Supervisor>, ServerError> {
     if !config.is_combined_node() {
         return Ok(None);
@@ -73,8 +75,14 @@ pub(super) async fn start_controller(
     launch.on_denial = audit;
     if directories::is_first_start(&config::directories(config).0) {
         logs.dirs().iter().try_for_each(|dir| directories::refuse_unnamed(logs, dir, config.node_id()))?;
-        drop(start(storage_tool(config).map_err(ServerError::Identity)?).await?);
+        let format = storage_tool(config).map_err(ServerError::Identity)?;
+        new_voter::wait_until_safe(config, &config.get(keys::CLUSTER_ID).unwrap_or_default(), memory).await?;
+        drop(start(format).await?);
         directories::mark_unconfirmed(logs)?;
+        new_voter::forget_greetings(config).map_err(|error| ServerError::System {
+            what: "cannot remove the greetings of the other voters",
+            error,
+        })?;
     }
     // Check the directory's identity first, so that a directory of another node or cluster is refused before the controller
     // votes with it.

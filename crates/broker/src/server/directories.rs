@@ -49,6 +49,11 @@ pub(super) fn is_first_start(paths: &[PathBuf]) -> bool {
     !paths.iter().any(|path| path.join(META_PROPERTIES).exists())
 }
 
+/// Whether the operator has written `log.dirs.auto.format=true`, which overrides the doubts about formatting.
+fn is_format_forced(config: &BrokerConfig) -> bool {
+    config.written().get(keys::LOG_DIRS_AUTO_FORMAT.name).is_some() && config.get(keys::LOG_DIRS_AUTO_FORMAT)
+}
+
 /// If no log directory is formatted, refuses to start when automatic formatting is off or a disk that the system knows of is
 /// not mounted. Only these checks distinguish an emptied log directory from a new one.
 pub(crate) fn refuse_doubtful_first_start(
@@ -68,8 +73,7 @@ pub(crate) fn refuse_doubtful_first_start(
             Deployment::current().format_once()
         )));
     }
-    let is_wanted = config.written().get(property).is_some();
-    match paths.iter().find_map(|path| machine::missing_mount(path)).filter(|_| !is_wanted) {
+    match paths.iter().find_map(|path| machine::missing_mount(path)).filter(|_| !is_format_forced(config)) {
         Some(point) => Err(ServerError::Identity(format!(
             "no log directory is formatted ({}), and {} is a mount point in /etc/fstab that is not mounted: \
              mount it; if this is a new node, {}",
@@ -266,7 +270,6 @@ pub(super) fn confirm_format(
     config: &BrokerConfig,
 ) -> Result<(), ServerError> {
     let node_id = config.node_id();
-    let property = keys::LOG_DIRS_AUTO_FORMAT.name;
     for dir in logs.dirs().iter().filter(|dir| dir.is_online()) {
         let Some(mut properties) = dir.meta_properties()? else { continue };
         if properties.other.remove(UNCONFIRMED).is_none() {
@@ -282,8 +285,7 @@ pub(super) fn confirm_format(
                 );
             }
         });
-        let is_wanted = config.written().get(property).is_some() && config.get(keys::LOG_DIRS_AUTO_FORMAT);
-        if count > 0 && !is_wanted {
+        if count > 0 && !is_format_forced(config) {
             return Err(ServerError::Identity(format!(
                 "{} was empty, but broker {node_id} has the only in-sync replica of {count} partitions ({} \
                  among them): mount or restore its disk; to discard their records, {}",

@@ -34,6 +34,7 @@ mod membership;
 mod memory_limit;
 mod memory_plan;
 mod moves;
+mod new_voter;
 mod offline;
 mod offline_replicas;
 mod own_quorum;

@@ -281,7 +281,8 @@ impl Locked {
         interrupted: &mut (impl Future<Output = ()> + Unpin),
     ) -> Result<Checked, ServerError> {
         let Planned { config, descriptor_limit, budgets, layout, .. } = &self.planned;
-        self.controller = unless(interrupted, combined::start_controller(config, &self.logs)).await?;
+        self.controller =
+            unless(interrupted, combined::start_controller(config, &self.logs, budgets)).await?;
         progress::begin("reading the metadata log");
         let opened = MetadataSource::open(config, &self.logs, layout, budgets, &self.socket_buffers);
         let (source, identity) = unless(interrupted, opened).await?;

@@ -28,6 +28,17 @@ pub fn controllers(config: &BrokerConfig) -> Vec<ControllerAddress> {
     voters.chain(servers.iter().filter_map(|text| address(None, text))).collect()
 }
 
+/// The voters of a new quorum: those of `controller.quorum.voters`, or else those of `initial.controllers`.
+pub fn initial_voters(config: &BrokerConfig) -> Vec<ControllerAddress> {
+    let voters = config.get(keys::CONTROLLER_QUORUM_VOTERS);
+    if !voters.is_empty() {
+        return voters.iter().filter_map(|text| voter(text)).collect();
+    }
+    let initial = config.get(keys::INITIAL_CONTROLLERS).unwrap_or_default();
+    // Each entry ends with a directory id.
+    initial.split(',').filter_map(|text| voter(text.rsplit_once(':')?.0)).collect()
+}
+
 /// Name (in upper case) and protocol of the listener on which the controllers are reached. `None` only on a standalone
 /// server.
 pub fn controller_listener(config: &BrokerConfig) -> Option<(String, SecurityProtocol)> {
