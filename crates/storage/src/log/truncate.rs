@@ -13,6 +13,7 @@ use crate::dir::checkpoint::{
 };
 use crate::error::{IoContext, StorageError};
 use crate::fs::file_handles::Access;
+use crate::log::log_file::LogFile;
 use crate::log::partial::Excess;
 use crate::log::roll::jitter;
 use crate::log::{Log, Writer};
@@ -305,8 +306,9 @@ impl Log {
     }
 
     fn restart_empty(&self, writer: &mut Writer, offset: i64, now_ms: i64) -> Result<(), StorageError> {
-        // A startup takes a recovery point above 0 for proof that the topic id is synced.
+        // A startup takes a recovery point above 0 for proof that the topic id and the directory's name are synced.
         self.sync_topic_id()?;
+        self.sync_file(LogFile::LogDir)?;
         let config = self.config();
         let (old, old_start) = (self.all_segments(), self.log_start_offset().get());
         writer.active.offset_index.0.flush_tail(self.place(writer.active.base_offset)).ok();
