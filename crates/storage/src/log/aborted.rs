@@ -27,7 +27,7 @@ impl Log {
 
     /// Whether recovery found that the open transaction at `first_offset` was aborted, and that the log has lost its marker.
     pub fn has_lost_abort_marker(&self, first_offset: i64) -> bool {
-        self.aborts.lost_markers.contains(&first_offset)
+        self.aborts.has_lost_marker(first_offset)
     }
 
     /// Lists the aborted transactions that overlap a prefix of `offsets`, and returns them with the end of that prefix. It ends

@@ -222,7 +222,8 @@ pub struct Log {
     last_append_ms: AtomicI64,
     segment_account: Arc<SegmentAccount>,
     origin: recovery::summarized::Origin,
-    recovered_end: Option<i64>,
+    /// [`Self::recovered_end`], or -1.
+    recovered_end: i64,
 }
 
 impl std::fmt::Debug for Log {
@@ -282,7 +283,7 @@ impl Log {
     /// The log end offset that recovery found, if the log was opened after a crash. Any later records from before the crash
     /// are lost, and new ones have their offsets.
     pub fn recovered_end(&self) -> Option<i64> {
-        self.recovered_end
+        Some(self.recovered_end).filter(|end| *end >= 0)
     }
 
     /// The first offset that is not on all in-sync replicas; with one replica the log end offset.

@@ -167,7 +167,7 @@ impl Log {
             last_append_ms: AtomicI64::new(options.now_ms),
             segment_account,
             origin,
-            recovered_end: (!options.clean).then_some(loaded.log_end),
+            recovered_end: if options.clean { -1 } else { loaded.log_end },
         });
         log.flush_recovered(options.now_ms);
         Ok(log)

@@ -44,7 +44,7 @@ impl Loader<'_> {
             high_watermark: self.high_watermark.min(log_end),
         };
         loader.restore_snapshots(producers, snapshots, checked_from)?;
-        let mut aborts = Aborts::new(indexed, checked_from.min(log_end));
+        let aborts = Aborts::new(indexed, checked_from.min(log_end));
         if checked_from == i64::MAX {
             return loader.load(producers, snapshots, log_end, i64::MAX, &mut |_, _| {}).map(|()| aborts);
         }
@@ -77,7 +77,7 @@ impl Loader<'_> {
                 .active_producer(it.producer_id)
                 .is_some_and(|open| open.current_txn_start_offset == it.first_offset)
         });
-        aborts.lost_markers = unended.iter().map(|it| it.first_offset).collect();
+        aborts.set_lost_markers(unended.iter().map(|it| it.first_offset).collect());
         for (base_offset, index) in
             indexes.into_iter().filter(|(_, it)| it.is_corrupt || it.stored != it.replayed)
         {

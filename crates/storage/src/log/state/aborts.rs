@@ -9,37 +9,57 @@ const MAX_VERIFIED: usize = 4;
 
 /// The segments of a log that may have a transaction index, and the batches for which the indexes are known to be complete.
 ///
-/// Invariant: a segment that is not listed has no index. No other lock is taken while a lock of this type is held.
+/// Invariant: a segment that is not listed has no index. No other lock is taken while the lock of this type is held.
 #[derive(Debug)]
 pub(in crate::log) struct Aborts {
-    /// The base offset of each such segment in ascending order, and how many entries its index must have at least.
-    indexes: Mutex<Vec<(i64, u64)>>,
     /// This process has indexed or recovered every abort marker from this offset on.
     pub(in crate::log) unverified_end: i64,
-    /// Disjoint ranges of earlier offsets whose aborted batches the indexes list.
-    verified: Mutex<Vec<Range<i64>>>,
+    /// Most logs never need this.
+    known: Mutex<Option<Box<Known>>>,
+}
+
+#[derive(Debug, Default)]
+struct Known {
+    /// The base offset of each segment that may have an index, ascending, and how many entries the index must have at least.
+    indexes: Vec<(i64, u64)>,
+    /// Disjoint ranges of offsets below `unverified_end` whose aborted batches the indexes list.
+    verified: Vec<Range<i64>>,
     /// The first offsets of the transactions that recovery found open, although an index listed them as aborted.
-    pub(in crate::log) lost_markers: Box<[i64]>,
+    lost_markers: Box<[i64]>,
+}
+
+impl Known {
+    fn find(&self, base_offset: i64) -> Result<usize, usize> {
+        self.indexes.binary_search_by_key(&base_offset, |it| it.0)
+    }
+
+    fn entry_count(&self, base_offset: i64) -> Option<u64> {
+        self.find(base_offset).ok().map(|at| self.indexes[at].1)
+    }
 }
 
 impl Aborts {
     /// `indexed` are the ascending base offsets of the segments that may have an index.
     pub(in crate::log) fn new(indexed: &[i64], unverified_end: i64) -> Self {
-        let indexes = Mutex::new(indexed.iter().map(|base_offset| (*base_offset, 0)).collect());
-        Self { indexes, unverified_end, verified: Mutex::default(), lost_markers: Box::default() }
+        let indexes = indexed.iter().map(|base_offset| (*base_offset, 0)).collect();
+        let known = (!indexed.is_empty()).then(|| Box::new(Known { indexes, ..Known::default() }));
+        Self { unverified_end, known: Mutex::new(known) }
+    }
+
+    fn look<T>(&self, look: impl FnOnce(&Known) -> Option<T>) -> Option<T> {
+        self.known.lock().as_deref().and_then(look)
     }
 
     /// The first offset from `offset` on whose batch may be aborted without an index entry, or `i64::MAX`.
     pub(in crate::log) fn first_unverified(&self, offset: i64) -> i64 {
-        if offset >= self.unverified_end {
-            return i64::MAX;
-        }
-        let first = self.verified.lock().iter().find(|it| it.contains(&offset)).map_or(offset, |it| it.end);
-        if first < self.unverified_end { first } else { i64::MAX }
+        let verified_end =
+            self.look(|known| Some(known.verified.iter().find(|it| it.contains(&offset))?.end));
+        Some(verified_end.unwrap_or(offset)).filter(|it| *it < self.unverified_end).unwrap_or(i64::MAX)
     }
 
     pub(in crate::log) fn mark_verified(&self, mut offsets: Range<i64>) {
-        let mut verified = self.verified.lock();
+        let mut known = self.known.lock();
+        let verified = &mut known.get_or_insert_default().verified;
         verified.retain(|other| {
             let is_apart = other.end < offsets.start || offsets.end < other.start;
             if !is_apart {
@@ -54,38 +74,51 @@ impl Aborts {
     }
 
     pub(in crate::log) fn has_indexes(&self) -> bool {
-        !self.indexes.lock().is_empty()
+        self.next_indexed(0).is_some()
     }
 
     /// The first segment from `base_offset` on that may have an index.
     pub(in crate::log) fn next_indexed(&self, base_offset: i64) -> Option<i64> {
-        let indexes = self.indexes.lock();
-        indexes.get(indexes.partition_point(|it| it.0 < base_offset)).map(|it| it.0)
+        self.look(|known| Some(known.indexes.get(known.find(base_offset).unwrap_or_else(|at| at))?.0))
     }
 
     /// How many entries the index of a segment must have at least.
     pub(in crate::log) fn entry_count(&self, base_offset: i64) -> u64 {
-        let indexes = self.indexes.lock();
-        indexes.binary_search_by_key(&base_offset, |it| it.0).map_or(0, |at| indexes[at].1)
+        self.look(|known| known.entry_count(base_offset)).unwrap_or(0)
     }
 
     /// Changes [`Self::entry_count`]. A result of 0 says that the segment has no index.
     pub(in crate::log) fn update_entry_count(&self, base_offset: i64, change: impl FnOnce(u64) -> u64) {
-        let mut indexes = self.indexes.lock();
-        let found = indexes.binary_search_by_key(&base_offset, |it| it.0);
-        match (found, change(found.map_or(0, |at| indexes[at].1))) {
+        let mut known = self.known.lock();
+        let count = change(known.as_ref().and_then(|it| it.entry_count(base_offset)).unwrap_or(0));
+        if count == 0 && known.is_none() {
+            return;
+        }
+        let known = known.get_or_insert_default();
+        match (known.find(base_offset), count) {
             (Ok(at), 0) => {
-                indexes.remove(at);
-                let count = indexes.len();
-                indexes.shrink_to(2 * count);
+                known.indexes.remove(at);
+                known.indexes.shrink_to(2 * known.indexes.len());
             }
-            (Ok(at), count) => indexes[at].1 = count,
+            (Ok(at), _) => known.indexes[at].1 = count,
             (Err(_), 0) => {}
-            (Err(at), count) => indexes.insert(at, (base_offset, count)),
+            (Err(at), _) => known.indexes.insert(at, (base_offset, count)),
         }
     }
 
+    pub(in crate::log) fn set_lost_markers(&self, first_offsets: Box<[i64]>) {
+        if !first_offsets.is_empty() {
+            self.known.lock().get_or_insert_default().lost_markers = first_offsets;
+        }
+    }
+
+    pub(in crate::log) fn has_lost_marker(&self, first_offset: i64) -> bool {
+        self.look(|known| Some(known.lost_markers.contains(&first_offset))).unwrap_or(false)
+    }
+
     pub(in crate::log) fn memory_bytes(&self) -> usize {
-        self.indexes.lock().capacity() * size_of::<(i64, u64)>() + MAX_VERIFIED * size_of::<Range<i64>>()
+        let entries =
+            |known: &Known| known.indexes.capacity() + known.verified.capacity() + known.lost_markers.len();
+        self.look(|known| Some(size_of::<Known>() + 16 * entries(known))).unwrap_or(0)
     }
 }
