@@ -68,6 +68,19 @@ def test_features_locks_and_restarts(test):
     test.prove("locks expire, are renewed and end with their connection; acknowledgements survive pruning and kill -9")
 
 
+def test_new_records_with_the_offsets_of_lost_ones_are_delivered(test):
+    with Server(test, 64, ENABLED | {"log.flush.interval.messages": 2**63 - 1}) as server:
+        _, topic = prepare(server)
+        member = Session(server.bootstrap, "g", "a", topic)
+        equal(member.acknowledge(accept_all(member.take())), {0: 0}, "acknowledgements")
+        server.kill()
+        (server.data / "t-0" / f"{0:020}.log").write_bytes(b"")
+        server.start()
+        equal(Connection(server.bootstrap).produce("t", 0, batches.build([b"new"] * 10))[0], 0, "Produce")
+        equal(len(acquired(Session(server.bootstrap, "g", "b", topic).take())), 10, "acquired records")
+    test.prove("after a power failure has emptied the log, the group continues at its new end")
+
+
 def test_transactions_and_dead_letters(test):
     from confluent_kafka import Consumer, Producer, TopicPartition
     with Server(test, 64, ENABLED | {"errors.deadletterqueue.auto.create.topics.enable": "true", "transaction.state.log.num.partitions": 1}) as server:

@@ -95,6 +95,26 @@ def test_a_power_failure(test):
     test.prove("lost commit markers are written again; transactions whose state was lost are aborted and fenced")
 
 
+def test_an_abort_in_the_same_epoch_is_synced_and_written_again_if_it_is_lost(test):
+    server = Weir(test, overrides={**PROPERTIES, "log.flush.interval.messages": 2**63 - 1})
+    topic = topic_of(test, server)
+    session = Session(server, "a")
+    session.write(topic, b"aborted")
+    flushes = server.metric("weir_storage_flushes_total")
+    equal(session.end(commit=False), 0, "EndTxn")
+    equal(server.metric("weir_storage_flushes_total"), flushes + 1, "flushes")
+    equal(session.add(topic), 0, "AddPartitionsToTxn")
+    server.kill()
+    # As in a copy of the segment from before the marker.
+    lose_batches(server, topic, 1)
+    server.start()
+    session.wire = wire.Wire(server.bootstrap)
+    session.write(topic, b"committed")
+    equal(session.end(commit=True), 0, "EndTxn")
+    equal(committed(server, topic), [b"committed"], "the committed records")
+    test.prove("the producer goes on in its epoch, and its next commit does not cover the aborted record")
+
+
 @pytest.mark.parametrize("kind, returns", [
     pytest.param("kafka-3.9.2", False, id="from_3.9.2", marks=pytest.mark.seconds(20)),
     pytest.param("kafka-4.4.0", True, id="to_and_from_4.4.0", marks=[pytest.mark.full, pytest.mark.seconds(40)]),
