@@ -121,14 +121,14 @@ impl Log {
                 let (base_offset, mut snapshots) =
                     (segment.base_offset, self.writer.lock().snapshots.clone());
                 let add = &mut |entry: &AbortedTxn| replayed = transaction_index::digest(replayed, entry);
-                self.replayer(&self.all_segments()).aborts_of(
+                let (_, is_intact) = self.replayer(&self.all_segments()).aborts_of(
                     base_offset,
                     &mut snapshots,
                     base_offset,
                     end,
                     add,
                 )?;
-                if replayed == stored {
+                if replayed == stored || (!is_intact && stored != 0) {
                     return Ok(false);
                 }
                 "it does not match the transaction markers in the log".to_owned()
@@ -140,7 +140,7 @@ impl Log {
     }
 
     /// Rebuilds the transaction index of a segment from the markers in the log. The writer's lock is held only for what was
-    /// appended meanwhile.
+    /// appended meanwhile. If the log is corrupt, an index with valid entries is kept, because only it knows the aborts there.
     pub(super) fn rebuild_transaction_index(
         &self,
         segment: &Segment,
@@ -158,10 +158,20 @@ impl Log {
         tracing::warn!(path = %path.display(), reason, "rebuilding the transaction index from the log");
         count(&self.shared.counters.files_rebuilt, 1);
         let mut snapshots = self.writer.lock().snapshots.clone();
-        let (end, segments) = (self.log_end_offset().get(), self.all_segments());
-        let (replayer, mut no_appends) = (self.replayer(&segments), None);
-        let entry_count = transaction_index::replace(place, |add| {
-            let mut state = replayer.aborts_of(base_offset, &mut snapshots, base_offset, end, add)?;
+        // The segments are listed first, so that one which is sealed in that list ends below `end`.
+        let (segments, end) = (self.all_segments(), self.log_end_offset().get());
+        let (replayer, mut no_appends, mut is_kept) = (self.replayer(&segments), None, false);
+        let has_valid_entries = || {
+            let index = self.open_transaction_index(segment);
+            index.is_ok_and(|mut it| it.entry_count() > 0 && it.for_each_below(i64::MAX, |_| {}).is_ok())
+        };
+        let replaced = transaction_index::replace(place, |add| {
+            let (mut state, is_intact) =
+                replayer.aborts_of(base_offset, &mut snapshots, base_offset, end, add)?;
+            is_kept = !is_intact && has_valid_entries();
+            if is_kept {
+                return Err(StorageError::corrupt(&path, "its segment is corrupt"));
+            }
             self.ensure_in_service(no_appends.insert(self.writer.lock()))?;
             ensure_present()?;
             let appended = end..self.log_end_offset().get();
@@ -169,7 +179,12 @@ impl Log {
                 replayer.replay(&mut state, &mut snapshots, appended, &mut |_, entry| add(&entry))?;
             }
             Ok(())
-        })?;
+        });
+        if is_kept {
+            tracing::warn!(path = %path.display(), "keeping the transaction index, because its segment is corrupt");
+            return Ok(());
+        }
+        let entry_count = replaced?;
         self.aborts.update_entry_count(base_offset, |_| entry_count);
         Ok(())
     }

@@ -35,6 +35,8 @@ impl ProducerLoader<'_> {
     ///
     /// Batches below the log start are replayed as long as their segment exists: a producer whose last batch
     /// DeleteRecords removed still continues with the next sequence.
+    ///
+    /// Returns false if it skipped corrupt bytes or met a corrupt marker, so that the aborted transactions may be wrong.
     pub(crate) fn load(
         &self,
         state: &mut ProducerState,
@@ -42,7 +44,7 @@ impl ProducerLoader<'_> {
         end: i64,
         latest_snapshot: i64,
         on_aborted: &mut dyn FnMut(i64, AbortedTxn),
-    ) -> Result<(), StorageError> {
+    ) -> Result<bool, StorageError> {
         let start = self.segments.first().map_or(0, |segment| segment.base_offset);
         let mut from = start;
         state.clear(start);
@@ -53,15 +55,13 @@ impl ProducerLoader<'_> {
                 break;
             }
         }
-        if from < end {
-            self.replay(state, snapshots, from..end, on_aborted)?;
-        }
+        let is_intact = from >= end || self.replay(state, snapshots, from..end, on_aborted)?;
         state.set_map_end_offset(end);
-        Ok(())
+        Ok(is_intact)
     }
 
     /// Passes to `each` the aborted transactions whose markers are in the segment at `base_offset` and below `end`, from the
-    /// snapshot on that [`Self::load`] chooses. Returns the open transactions after them.
+    /// snapshot on that [`Self::load`] chooses. Returns the open transactions after them, and the result of that call.
     pub(crate) fn aborts_of(
         &self,
         base_offset: i64,
@@ -69,17 +69,17 @@ impl ProducerLoader<'_> {
         latest_snapshot: i64,
         end: i64,
         each: &mut dyn FnMut(&AbortedTxn),
-    ) -> Result<ProducerState, StorageError> {
+    ) -> Result<(ProducerState, bool), StorageError> {
         let next = self.segments.get(self.segments.partition_point(|it| it.base_offset <= base_offset));
         let end = next.map_or(end, |next| next.base_offset.min(end));
         // With a limit of zero producer ids, the replay remembers only producers with open transactions.
         let mut state = ProducerState::new(ProducerIdQuota::new(0));
-        self.load(&mut state, snapshots, end, latest_snapshot, &mut |base, entry| {
+        let is_intact = self.load(&mut state, snapshots, end, latest_snapshot, &mut |base, entry| {
             if base == base_offset {
                 each(&entry);
             }
         })?;
-        Ok(state)
+        Ok((state, is_intact))
     }
 
     /// Reads the snapshot at `offset`. If it is corrupt, removes it and returns false.
@@ -133,18 +133,18 @@ impl ProducerLoader<'_> {
     }
 
     /// Applies the batches at `offsets` to `state`. The cleaner removes markers too, so after compacted batches it continues
-    /// from the snapshot of the next segment.
+    /// from the snapshot of the next segment. Returns whether all markers were intact.
     pub(crate) fn replay(
         &self,
         state: &mut ProducerState,
         snapshots: &mut Vec<i64>,
         offsets: Range<i64>,
         on_aborted: &mut dyn FnMut(i64, AbortedTxn),
-    ) -> Result<(), StorageError> {
+    ) -> Result<bool, StorageError> {
         let (disk, Range { start: from, end }) = (self.handles.disk(), offsets);
         let mut window = vec![0; scan_window_bytes(self.segments)];
         let first = self.segments.partition_point(|segment| segment.base_offset <= from).saturating_sub(1);
-        let (mut expected, mut is_compacted) = (from, false);
+        let (mut expected, mut is_compacted, mut is_intact) = (from, false, true);
         for segment in self.segments.get(first..).unwrap_or_default() {
             let base_offset = segment.base_offset;
             is_compacted |= base_offset > expected;
@@ -191,6 +191,7 @@ impl ProducerLoader<'_> {
                             reason,
                             "cannot restore producer state from corrupt batches"
                         );
+                        is_intact = false;
                         let Some(behind) =
                             segment.indexed_batch_after(place, position, size).map_err(failed)?
                         else {
@@ -201,7 +202,7 @@ impl ProducerLoader<'_> {
                     }
                 };
                 if batch.header.base_offset >= end {
-                    return Ok(());
+                    return Ok(is_intact);
                 }
                 if batch.header.last_offset() < from {
                     continue;
@@ -214,6 +215,7 @@ impl ProducerLoader<'_> {
                 }
                 let mut body = [0; MARKER_WINDOW_BYTES];
                 let marker = if batch.header.is_control() {
+                    is_intact &= scanner.has_valid_crc(&batch).unwrap_or(false);
                     let body = scanner.body_prefix(&batch, &mut body).map_err(failed)?;
                     ControlMarker::parse(body, batch.header.base_timestamp)
                 } else {
@@ -229,6 +231,6 @@ impl ProducerLoader<'_> {
                 }
             }
         }
-        Ok(())
+        Ok(is_intact)
     }
 }

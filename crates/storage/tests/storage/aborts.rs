@@ -121,3 +121,28 @@ fn recovery_reports_an_open_transaction_whose_abort_marker_is_lost() {
     let log = home.open(false);
     assert_eq!([0, 1].map(|first_offset| log.has_lost_abort_marker(first_offset)), [false, true]);
 }
+
+#[test]
+fn a_corrupt_commit_marker_does_not_make_its_transaction_part_of_a_later_abort() {
+    // The marker's magic byte, which hides the batch, and its type.
+    for (position, value) in [(16, 9), (69, 0)] {
+        let home = Home::small_segments(1 << 20);
+        let log = home.open(false);
+        Batch::transactional(1, 1, 0, 0).append(&log).unwrap();
+        let marker_position = log.size_bytes() as usize;
+        Batch::marker(1, 0, true, 0).append(&log).unwrap();
+        for _ in 0..3 {
+            Batch::new(1, 300, NOW).append(&log).unwrap();
+        }
+        abort(&log, 1);
+        log.roll(NOW).and_then(|()| log.close(NOW, true)).unwrap();
+        drop(log);
+        let [mut bytes, index] = [".log", ".txnindex"].map(|it| std::fs::read(home.file(0, it)).unwrap());
+        assert_ne!(std::mem::replace(&mut bytes[marker_position + position], value), value);
+        home.write_segment(0, &bytes);
+        let log = home.open(true);
+        assert_eq!(log.aborted_transactions(0, 1).unwrap(), []);
+        weir_storage::Scrubber::new().step_over(std::slice::from_ref(&log.log), u64::MAX).unwrap();
+        assert_eq!(std::fs::read(home.file(0, ".txnindex")).unwrap(), index);
+    }
+}

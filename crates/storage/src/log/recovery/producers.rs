@@ -46,7 +46,7 @@ impl Loader<'_> {
         loader.restore_snapshots(producers, snapshots, checked_from)?;
         let aborts = Aborts::new(indexed, checked_from.min(log_end));
         if checked_from == i64::MAX {
-            return loader.load(producers, snapshots, log_end, i64::MAX, &mut |_, _| {}).map(|()| aborts);
+            return loader.load(producers, snapshots, log_end, i64::MAX, &mut |_, _| {}).map(|_| aborts);
         }
         let first = segments.partition_point(|segment| segment.base_offset <= checked_from).saturating_sub(1);
         let first_base = segments.get(first).map_or(0, |segment| segment.base_offset);
