@@ -2,7 +2,7 @@
 //!
 //! A missing or shortened index looks like one of a segment with fewer aborts, and only the markers tell the difference. So the
 //! first reader of such batches walks their headers until their transactions have ended, and finds each abort marker in its
-//! index. The cost is proportional to what is read, and does not depend on who wrote the log.
+//! index. That does not depend on who wrote the log. The walk goes in steps, which later readers continue.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,80 +12,62 @@ use weir_protocol::records::HEADER_SIZE_BYTES;
 use crate::error::StorageError;
 use crate::fs::file_handles::Access;
 use crate::log::Log;
+use crate::log::state::Walk;
 use crate::producer::control::{ControlMarker, MarkerType};
 use crate::producer::snapshot;
 use crate::segment::scan::{LOOKUP_WINDOW_BYTES, ScanError, Scanner};
 use crate::segment::transaction_index::Reader;
 use crate::segment::{Find, Segment};
 
-/// A check covers at least this many bytes, so that most small reads need none.
-pub(super) const CHECK_BYTES: u64 = 1 << 20;
-
-/// The state of one walk over the batches.
-struct Check {
-    /// The walk continues until the transactions that begin below this offset have ended.
-    wanted_end: i64,
-    /// The first offset of each open transaction, by producer id.
-    open: BTreeMap<i64, i64>,
-    /// How many of the open transactions begin below `wanted_end`.
-    awaited: usize,
-    walked_bytes: u64,
-}
-
-impl Check {
-    fn begin(&mut self, producer_id: i64, offset: i64) {
-        self.open.entry(producer_id).or_insert_with(|| {
-            self.awaited += usize::from(offset < self.wanted_end);
-            offset
-        });
-    }
-
-    /// Ends the producer's transaction, and returns its first offset.
-    fn end(&mut self, producer_id: i64) -> Option<i64> {
-        self.open.remove(&producer_id).inspect(|first| self.awaited -= usize::from(*first < self.wanted_end))
-    }
-}
+/// One step of a walk covers this many bytes, or the rest of a segment.
+pub(super) const STEP_BYTES: u64 = 1 << 20;
 
 impl Log {
-    /// Makes sure that the indexes list every aborted batch at `offsets`, and rebuilds those that do not. Returns the offset
-    /// up to which that is known now. The caller must keep segments from being truncated or replaced.
-    pub(super) fn check_aborts(&self, offsets: Range<i64>) -> Result<i64, StorageError> {
-        let from = self.aborts.first_unverified(offsets.start);
-        if from >= offsets.end {
-            return Ok(from);
+    /// Makes sure that the indexes list every aborted batch at `offsets`, and rebuilds those that do not. It gives up after
+    /// `max_steps`, and returns the first offset that is still in doubt. The caller must keep segments from being truncated
+    /// or replaced.
+    pub(super) fn check_aborts(&self, offsets: Range<i64>, max_steps: usize) -> Result<i64, StorageError> {
+        let mut from = self.aborts.first_unverified(offsets.start);
+        for _ in 0..max_steps {
+            if from >= offsets.end {
+                break;
+            }
+            self.may_block(&self.segment_for(from).0)?;
+            let _turn = self.aborts_check.lock();
+            if self.aborts.first_unverified(from) == from {
+                let mut walk = self.aborts.walk_at(from).map_or_else(|| self.begin_walk(from), Ok)?;
+                let (segment, next_base) = self.segment_for(walk.next);
+                walk.next = self.step(&segment, &mut walk)?.or(next_base).unwrap_or(i64::MAX);
+                if walk.next >= self.aborts.unverified_end {
+                    (walk.next, walk.open) = (i64::MAX, BTreeMap::new());
+                }
+                self.aborts.store_walk(walk);
+            }
+            from = self.aborts.first_unverified(from);
         }
-        let (mut segment, mut next_base) = self.segment_for(from);
-        self.may_block(&segment)?;
-        let mut check = Check { wanted_end: offsets.end, open: BTreeMap::new(), awaited: 0, walked_bytes: 0 };
-        if from < segment.base_offset {
+        Ok(from)
+    }
+
+    fn begin_walk(&self, start: i64) -> Result<Walk, StorageError> {
+        let mut walk = Walk { start, next: start, open: BTreeMap::new(), rebuilt: None };
+        let base_offset = self.segment_for(start).0.base_offset;
+        if start < base_offset {
             // The batches are in remote storage, and only the snapshot has their open transactions.
-            let read = snapshot::read(self.shared.handles.disk(), &self.dir, segment.base_offset, |entry| {
+            let read = snapshot::read(self.shared.handles.disk(), &self.dir, base_offset, |entry| {
                 if entry.current_txn_first_offset >= 0 {
-                    check.begin(entry.producer_id, entry.current_txn_first_offset);
+                    walk.open.insert(entry.producer_id, entry.current_txn_first_offset);
                 }
             });
             if !matches!(read, Err(StorageError::CorruptFile { .. })) {
                 read?;
             }
         }
-        let end = loop {
-            match (self.check_aborts_in(&segment, from, &mut check)?, next_base) {
-                (Some(end), _) => break end,
-                (None, Some(next)) => (segment, next_base) = self.segment_for(next),
-                (None, None) => break i64::MAX,
-            }
-        };
-        self.aborts.mark_verified(from..end);
-        Ok(end)
+        Ok(walk)
     }
 
-    /// Walks one segment from the offset `from` on. Returns the end of the verified offsets if the check is complete.
-    fn check_aborts_in(
-        &self,
-        segment: &Segment,
-        from: i64,
-        check: &mut Check,
-    ) -> Result<Option<i64>, StorageError> {
+    /// Walks a part of `segment`. Returns the offset at which the walk continues, or `None` at the end of the segment.
+    fn step(&self, segment: &Segment, walk: &mut Walk) -> Result<Option<i64>, StorageError> {
+        let from = walk.next;
         let (disk, place) = (self.shared.handles.disk(), self.place(segment.base_offset));
         let failed = |error| self.io_error("read", segment.base_offset, error);
         let (size, mut window) = (segment.size_bytes(), [0; 4 * LOOKUP_WINDOW_BYTES]);
@@ -98,13 +80,10 @@ impl Log {
         };
         let handle = segment.handle(place, Access::Read).map_err(failed)?;
         let mut scanner = Scanner::new(disk, &handle, &mut window, start, size);
-        let (mut index, mut is_rebuilt, mut prefetched_end) = (None, false, start);
+        // The kernel does not read ahead for headers that are far apart.
+        handle.read_ahead(start);
+        let (mut index, mut walked_bytes) = (None, 0);
         loop {
-            if scanner.position() >= prefetched_end {
-                // The kernel does not read ahead for headers that are far apart.
-                handle.read_ahead(scanner.position());
-                prefetched_end = scanner.position() + CHECK_BYTES;
-            }
             let batch = match scanner.next_batch() {
                 Ok(Some(batch)) => batch,
                 Ok(None) => return Ok(None),
@@ -120,22 +99,24 @@ impl Log {
                 }
             };
             let (header, offset) = (batch.header, batch.header.base_offset);
-            if offset >= self.aborts.unverified_end {
-                return Ok(Some(i64::MAX));
-            } else if offset >= check.wanted_end && check.awaited == 0 && check.walked_bytes >= CHECK_BYTES {
-                return Ok(Some(check.open.values().copied().fold(offset, i64::min)));
+            if header.last_offset() < from {
+                continue;
+            } else if offset > from && (walked_bytes >= STEP_BYTES || offset >= self.aborts.unverified_end) {
+                return Ok(Some(offset));
             }
-            check.walked_bytes += batch.size_bytes;
+            walked_bytes += batch.size_bytes;
             if !header.is_transactional() || header.record_count == 0 {
                 continue;
             } else if !header.is_control() {
-                check.begin(header.producer_id, offset);
+                walk.open.entry(header.producer_id).or_insert(offset);
                 continue;
             }
-            let Some(first_offset) = check.end(header.producer_id) else { continue };
+            let Some(first_offset) = walk.open.remove(&header.producer_id) else { continue };
             let body = scanner.buffered(&batch).map_err(failed)?.and_then(|it| it.get(HEADER_SIZE_BYTES..));
             let marker = body.and_then(|body| ControlMarker::parse(body, header.base_timestamp));
-            if is_rebuilt || marker.is_none_or(|it| it.kind != MarkerType::Abort) {
+            if walk.rebuilt == Some(segment.base_offset)
+                || marker.is_none_or(|it| it.kind != MarkerType::Abort)
+            {
                 continue;
             }
             let reason = match self.is_listed(segment, &mut index, header.producer_id, first_offset..offset) {
@@ -145,7 +126,7 @@ impl Log {
                 Err(error) => return Err(error),
             };
             self.rebuild_transaction_index(segment, &reason)?;
-            is_rebuilt = true;
+            walk.rebuilt = Some(segment.base_offset);
         }
     }
 

@@ -20,7 +20,7 @@ impl Log {
     /// [`StorageError::Io`]; a wrong transaction index is rebuilt first.
     pub fn aborted_transactions(&self, from: i64, to: i64) -> Result<Vec<AbortedTxn>, StorageError> {
         self.retry_on_removal(|| {
-            self.check_aborts(from..to)?;
+            self.check_aborts(from..to, usize::MAX)?;
             Ok(self.aborted_in(from..to, usize::MAX)?.0)
         })
     }

@@ -70,7 +70,7 @@ use crate::producer::state::{ActiveProducer, ProducerState};
 use crate::segment::index_file::Place;
 use crate::segment::quota::{SegmentAccount, SegmentQuota};
 use crate::segment::{IndexBuilder, Segment};
-use crate::sync::rank::{ABORTS_REBUILD, RECENT_BATCHES, SHORTENING, SPOOL_COPY, WRITER};
+use crate::sync::rank::{ABORTS_CHECK, ABORTS_REBUILD, RECENT_BATCHES, SHORTENING, SPOOL_COPY, WRITER};
 use crate::sync::{Mutex, RwLock};
 use crate::topic_partition::TopicPartition;
 
@@ -217,6 +217,8 @@ pub struct Log {
     /// Keeps a truncation from shortening a segment whose batches a flush is verifying.
     shortening: Mutex<(), SHORTENING>,
     aborts: Aborts,
+    /// Held during a step of [`Self::check_aborts`], so that readers share it.
+    aborts_check: Mutex<(), ABORTS_CHECK>,
     /// Held while a transaction index is rebuilt, because all rebuilds of it use one temporary file.
     aborts_rebuild: Mutex<(), ABORTS_REBUILD>,
     last_append_ms: AtomicI64,

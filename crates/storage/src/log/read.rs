@@ -19,6 +19,8 @@ use crate::segment::{Find, FindError, LOG_SUFFIX, Segment};
 
 /// The `max_aborted` of [`Log::read`].
 const MAX_ABORTED: usize = 1000;
+/// A read that needs a longer check for lost aborts returns what is checked, so that it delays no other partition.
+const MAX_CHECK_STEPS: usize = 16;
 /// From this batch size on, sending a partial batch costs more than finding the batch's start in the index.
 const LARGE_BATCH_BYTES: u64 = 32 * 1024;
 
@@ -71,11 +73,11 @@ impl FileRange {
 /// The result of reading records from a partition's log.
 #[derive(Debug, Clone)]
 pub struct LogRead {
-    /// The file range that holds the records that were read. It is `None` when there are no records yet, or when the first
-    /// batch is larger than `max_bytes` and `min_one_batch` is false.
+    /// The file range that holds the records that were read. It is `None` when there are no records yet, when all are
+    /// withheld, or when the first batch is larger than `max_bytes` and `min_one_batch` is false.
     pub range: Option<FileRange>,
     /// The bytes after `range` that would fit in `max_bytes` but are left out, because they are only the start of a large
-    /// batch, which a reader would drop and fetch again, or because `aborted` is full.
+    /// batch, which a reader would drop and fetch again, or because `aborted` does not cover them.
     pub withheld_bytes: u32,
     /// The base offset of the first batch, or the requested offset if there is no batch.
     pub base_offset: i64,
@@ -251,12 +253,16 @@ impl Log {
                 .offset_bound_at(&segment, found.position + u64::from(length))
                 .unwrap_or(segment_end)
                 .min(bound);
-            self.check_aborts(found.base_offset..to)?;
+            let checked_end = self.check_aborts(found.base_offset..to, MAX_CHECK_STEPS)?;
+            if checked_end <= found.base_offset {
+                read.withheld_bytes += length;
+                return Ok(read);
+            }
             let listed_end;
-            (read.aborted, listed_end) = self.aborted_in(found.base_offset..to, max_aborted)?;
+            (read.aborted, listed_end) =
+                self.aborted_in(found.base_offset..to.min(checked_end), max_aborted)?;
             if listed_end < to {
-                let listed =
-                    self.end_of_batch(&segment, listed_end - 1, size)?.saturating_sub(found.position);
+                let listed = self.position_of(&segment, listed_end, size)?.saturating_sub(found.position);
                 let unlisted = u64::from(length).saturating_sub(listed.max(found.size_bytes)) as u32;
                 (length, read.withheld_bytes) = (length - unlisted, read.withheld_bytes + unlisted);
             }

@@ -23,6 +23,8 @@ ranks! {
     REMOVAL,
     /// The cleaner's lock on the files (`Log::pin_files`).
     FILES,
+    /// A step of the check for lost aborts.
+    ABORTS_CHECK,
     /// The rebuild of a transaction index.
     ABORTS_REBUILD,
     SYNC_TURN,

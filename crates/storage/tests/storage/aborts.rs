@@ -146,3 +146,20 @@ fn a_corrupt_commit_marker_does_not_make_its_transaction_part_of_a_later_abort()
         assert_eq!(std::fs::read(home.file(0, ".txnindex")).unwrap(), index);
     }
 }
+
+#[test]
+fn reads_after_startup_share_the_walk_to_a_distant_marker() {
+    let (home, batch) = (Home::default(), Batch::new(1, 1 << 20, NOW));
+    let log = home.open(false);
+    Batch::transactional(1, 1, 0, 0).append(&log).unwrap();
+    for _ in 0..20 {
+        batch.append(&log).unwrap();
+    }
+    Batch::marker(1, 0, false, 0).append(&log).unwrap();
+    log.close(NOW, true).unwrap();
+    drop(log);
+    let log = home.open(true);
+    let [first, second] = [(); 2].map(|()| log.read(0, 1, true, Isolation::Committed).unwrap());
+    assert!(first.range.is_none() && first.withheld_bytes > 0);
+    assert!(second.range.is_some() && second.aborted.len() == 1);
+}

@@ -17,7 +17,7 @@ use super::{CleanerConfig, CleanerError, CleanerStats};
 use crate::error::{IoContext, StorageError};
 use crate::fs::file_handles::Access;
 use crate::log::Log;
-use crate::log::abort_check::CHECK_BYTES;
+use crate::log::abort_check::STEP_BYTES;
 use crate::producer::control::{ControlMarker, MarkerType};
 use crate::segment::offset_index::INDEX_SUFFIX;
 use crate::segment::scan::{ScanError, Scanner, StoredBatch};
@@ -151,9 +151,8 @@ impl<'a> Pass<'a> {
     ) -> Result<(), CleanerError> {
         let mut unchecked = self.log.aborts.first_unverified(dirty.start);
         while unchecked < dirty.end {
-            let checked = self.log.retry_on_removal(|| self.log.check_aborts(unchecked..unchecked + 1))?;
-            unchecked = self.log.aborts.first_unverified(checked);
-            self.pace(CHECK_BYTES)?;
+            unchecked = self.log.retry_on_removal(|| self.log.check_aborts(unchecked..dirty.end, 1))?;
+            self.pace(self.log.segment_for(unchecked).0.size_bytes().min(STEP_BYTES))?;
         }
         let mut window = vec![0; WINDOW_BYTES];
         for pair in segments.windows(2) {

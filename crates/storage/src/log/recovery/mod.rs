@@ -163,6 +163,7 @@ impl Log {
             spool_copy: Mutex::default(),
             shortening: Mutex::default(),
             aborts: loaded.aborts,
+            aborts_check: Mutex::default(),
             aborts_rebuild: Mutex::default(),
             last_append_ms: AtomicI64::new(options.now_ms),
             segment_account,

@@ -1,11 +1,33 @@
 //! What is known about a log's transaction indexes without reading them.
 
-use std::ops::Range;
+use std::collections::BTreeMap;
 
 use crate::sync::Mutex;
 
-/// The most verified ranges that a log remembers. Each consumer of old records extends one.
-const MAX_VERIFIED: usize = 4;
+/// The most walks that a log remembers. Each consumer of old records continues one.
+const MAX_WALKS: usize = 8;
+
+/// A walk over the batches from `start` to below `next`, which has found each of their aborts in its index.
+#[derive(Debug, Clone)]
+pub(in crate::log) struct Walk {
+    pub(in crate::log) start: i64,
+    pub(in crate::log) next: i64,
+    /// The first offset of each transaction that is open at `next`, by producer id.
+    pub(in crate::log) open: BTreeMap<i64, i64>,
+    /// The base offset of the last segment whose index the walk has rebuilt.
+    pub(in crate::log) rebuilt: Option<i64>,
+}
+
+impl Walk {
+    fn covers(&self, offset: i64) -> bool {
+        (self.start..=self.next).contains(&offset)
+    }
+
+    /// The indexes list every aborted batch from `start` to below this offset.
+    fn verified_end(&self) -> i64 {
+        self.open.values().copied().fold(self.next, i64::min)
+    }
+}
 
 /// The segments of a log that may have a transaction index, and the batches for which the indexes are known to be complete.
 ///
@@ -22,8 +44,8 @@ pub(in crate::log) struct Aborts {
 struct Known {
     /// The base offset of each segment that may have an index, ascending, and how many entries the index must have at least.
     indexes: Vec<(i64, u64)>,
-    /// Disjoint ranges of offsets below `unverified_end` whose aborted batches the indexes list.
-    verified: Vec<Range<i64>>,
+    /// The walks below `unverified_end`, the most recently continued one last.
+    walks: Vec<Walk>,
     /// The first offsets of the transactions that recovery found open, although an index listed them as aborted.
     lost_markers: Box<[i64]>,
 }
@@ -52,25 +74,28 @@ impl Aborts {
 
     /// The first offset from `offset` on whose batch may be aborted without an index entry, or `i64::MAX`.
     pub(in crate::log) fn first_unverified(&self, offset: i64) -> i64 {
-        let verified_end =
-            self.look(|known| Some(known.verified.iter().find(|it| it.contains(&offset))?.end));
-        Some(verified_end.unwrap_or(offset)).filter(|it| *it < self.unverified_end).unwrap_or(i64::MAX)
+        let verified_end = self
+            .look(|known| known.walks.iter().filter(|it| it.covers(offset)).map(Walk::verified_end).max());
+        Some(verified_end.unwrap_or(offset).max(offset))
+            .filter(|it| *it < self.unverified_end)
+            .unwrap_or(i64::MAX)
     }
 
-    pub(in crate::log) fn mark_verified(&self, mut offsets: Range<i64>) {
+    /// A copy of the walk that has come furthest beyond `offset`, if one has reached it.
+    pub(in crate::log) fn walk_at(&self, offset: i64) -> Option<Walk> {
+        self.look(|known| known.walks.iter().filter(|it| it.covers(offset)).max_by_key(|it| it.next).cloned())
+    }
+
+    /// Remembers `walk` instead of those that it includes.
+    pub(in crate::log) fn store_walk(&self, walk: Walk) {
         let mut known = self.known.lock();
-        let verified = &mut known.get_or_insert_default().verified;
-        verified.retain(|other| {
-            let is_apart = other.end < offsets.start || offsets.end < other.start;
-            if !is_apart {
-                offsets = offsets.start.min(other.start)..offsets.end.max(other.end);
-            }
-            is_apart
-        });
-        if verified.len() == MAX_VERIFIED {
-            verified.remove(0);
+        let walks = &mut known.get_or_insert_default().walks;
+        walks.retain(|other| !walk.covers(other.start) || !walk.covers(other.next));
+        if walks.len() == MAX_WALKS {
+            walks.remove(0);
         }
-        verified.push(offsets);
+        walks.reserve_exact(1);
+        walks.push(walk);
     }
 
     pub(in crate::log) fn has_indexes(&self) -> bool {
@@ -117,8 +142,15 @@ impl Aborts {
     }
 
     pub(in crate::log) fn memory_bytes(&self) -> usize {
-        let entries =
-            |known: &Known| known.indexes.capacity() + known.verified.capacity() + known.lost_markers.len();
-        self.look(|known| Some(size_of::<Known>() + 16 * entries(known))).unwrap_or(0)
+        let bytes = |known: &Known| {
+            let walks: usize = known.walks.iter().map(|it| size_of::<Walk>() + 48 * it.open.len()).sum();
+            Some(
+                size_of::<Known>()
+                    + 16 * known.indexes.capacity()
+                    + size_of_val(&*known.lost_markers)
+                    + walks,
+            )
+        };
+        self.look(bytes).unwrap_or(0)
     }
 }

@@ -9,7 +9,7 @@ mod offsets;
 mod segment_list;
 mod unsynced;
 
-pub(super) use aborts::Aborts;
+pub(super) use aborts::{Aborts, Walk};
 pub(super) use integrity::Integrity;
 pub(super) use lifecycle::Lifecycle;
 pub(super) use offsets::Offsets;
