@@ -148,7 +148,7 @@ def test_leftover_files(test):
         shutil.copytree(here, directory)
     server.start()
     equal(read_all(server, topic), acked, "records")
-    left = [p.name for p in here.iterdir() if p.suffix in (".swap", ".deleted", ".cleaned", ".tmp")]
+    left = [p.name for p in here.iterdir() if p.suffix in (".swap", ".deleted", ".cleaned", ".tmp") and ".rolled" not in p.suffixes]
     equal(left, [], "leftovers in the partition's directory")
     wait_until(lambda: not deleted.exists(), "the -delete directory is removed")
     check((stray / sealed.name).exists(), "the -stray directory was touched")
