@@ -207,7 +207,9 @@ impl Log {
             Err(StorageError::CorruptFile { .. }) => Some(u64::MAX),
             truncated => truncated?,
         };
-        self.aborts.update_entry_count(segment.base_offset, |known| entry_count.unwrap_or(known));
+        if let Some(entry_count) = entry_count {
+            self.aborts.update_entry_count(segment.base_offset, |_| entry_count);
+        }
         Ok(())
     }
 }

@@ -163,3 +163,15 @@ fn reads_after_startup_share_the_walk_to_a_distant_marker() {
     assert!(first.range.is_none() && first.withheld_bytes > 0);
     assert!(second.range.is_some() && second.aborted.len() == 1);
 }
+
+#[test]
+fn a_truncation_after_the_last_abort_keeps_an_index_that_nobody_has_read() {
+    let home = Home::default();
+    let log = home.open(false);
+    abort(&log, 1);
+    Batch::new(1, 1, NOW).append(&log).unwrap();
+    drop(log);
+    let log = home.open(false);
+    log.truncate_to(2, NOW).unwrap();
+    assert_eq!(log.aborted_transactions(0, 2).unwrap().len(), 1);
+}
