@@ -1,6 +1,6 @@
 //! Renders the demo's report as a self-contained HTML page with a table and a chart, in a light and a dark theme.
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::report::{Report, size};
 
@@ -32,7 +32,7 @@ fn downsampled(samples: &[(f64, u64)]) -> impl Iterator<Item = (f64, u64)> {
     samples.chunks(each).filter_map(|part| part.iter().copied().max_by_key(|(_, bytes)| *bytes))
 }
 
-fn chart(report: &Report) -> Markup {
+fn chart(report: &Report) -> Html {
     let limit = report.limit().max(1);
     let top = limit.max(report.peak()) as f64 * 1.08;
     let end = report.memory.last().map_or(1.0, |(at, _)| at.max(0.001));
@@ -73,7 +73,7 @@ pub(super) fn render(report: &Report) -> String {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 title { "weir demo" }
-                style { (PreEscaped(STYLE)) }
+                style { (Html::from_already_escaped_const(STYLE)) }
             }
             body { main {
                 h1 { "weir demo" }
