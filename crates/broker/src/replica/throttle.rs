@@ -13,6 +13,7 @@ use weir_budget::{Budget, Holder, Lease};
 use weir_metadata::image::{MetadataDelta, MetadataImage, resource_type};
 use weir_metadata::properties::{BrokerConfig, keys};
 
+use crate::telemetry::advice::SET_BUDGET;
 use crate::telemetry::meter::{Meter, Windows};
 
 /// The memory for one topic's entry in the map of throttled replicas, whose nodes may be half empty, plus the overhead of
@@ -152,7 +153,7 @@ impl ReplicationThrottle {
             } else if !std::mem::replace(&mut topics.is_incomplete, true) {
                 tracing::warn!(
                     topic,
-                    "{} does not fit in memory.budget.bytes: {} applies to all replicas until restart",
+                    "{} does not fit in memory.budget.bytes{SET_BUDGET}: {} applies to all replicas until restart",
                     self.replicas_property,
                     self.rate_property
                 );

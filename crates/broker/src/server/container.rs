@@ -5,7 +5,7 @@
 
 use weir_budget::PlanError;
 use weir_metadata::image::MetadataImage;
-use weir_metadata::properties::{BrokerConfig, Note, NoteLevel, Property, Scope, keys, lookup};
+use weir_metadata::properties::{BrokerConfig, Note, NoteLevel, keys};
 
 use super::coordinator_sizes::CoordinatorSizes;
 use super::takeover::StoredState;
@@ -207,7 +207,7 @@ impl<'a> Node<'a> {
             format!(", and {} MiB for {} [{}]", it.bytes.div_ceil(MIB), it.description, it.property)
         });
         format!(
-            "a container limit of {} MiB is too small: {}, which covers the budget and its socket buffers{}",
+            "a container limit of {} MiB is too small: {}; that covers the budget and its socket buffers{}",
             limit_bytes / MIB,
             self.remedy(wanted),
             children.collect::<String>()
@@ -281,14 +281,14 @@ pub fn fit_budget(
     })
 }
 
-/// The node, if its default budget may not fit in `limit`, or may not hold its state. The latter is possible if the default is not the
-/// built-in one, because it can then have been higher in the last run.
+/// The node, if its default budget may not fit in `limit`, or may not hold its state. The latter is possible if the caller has
+/// given the default, because it can then have been higher in the last run.
 fn node_with_doubtful_default<'a>(config: &'a BrokerConfig, limit: &MemoryLimit) -> Option<Node<'a>> {
     let property = keys::MEMORY_BUDGET_BYTES.name;
     let plan = plan_of(config).ok().filter(|_| config.written().get(property).is_none())?;
-    let built_in = lookup(Scope::Broker, property).and_then(Property::default_value);
-    let is_built_in = built_in.as_ref() == config.value(property);
-    let is_doubtful = |children: &[_]| !is_built_in || container_bytes(&plan, children) > limit.bytes;
+    let is_doubtful = |children: &[_]| {
+        config.has_replaced_default(property) || container_bytes(&plan, children) > limit.bytes
+    };
     // The metadata is read only if a config provider that it declares could make a difference.
     is_doubtful(&children::plans_with(config, true))
         .then(|| Node::read(config))

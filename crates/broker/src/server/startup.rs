@@ -43,6 +43,7 @@ use crate::runtime::machine;
 use crate::runtime::scheduling::Watchdog;
 use crate::security::sasl::Sasl;
 use crate::security::tls::Tls;
+use crate::telemetry::advice::SET_BUDGET;
 use crate::telemetry::{Telemetry, progress};
 
 /// The largest listen backlog that is requested from the kernel, unless the operator sets one.
@@ -202,7 +203,7 @@ impl Planned {
         }
         if !layout.thread_plan.has_spares() {
             tracing::warn!(
-                "memory.budget.bytes leaves no spare threads, so a slow disk can stall all requests"
+                "memory.budget.bytes leaves no spare threads, so a slow disk can stall all requests{SET_BUDGET}"
             );
         }
         if let Some(bytes) = layout.budget_for_concurrency() {

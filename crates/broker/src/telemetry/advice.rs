@@ -57,7 +57,7 @@ impl Deployment {
                 "give the node pool at least `-Xmx: {budget_mib}m` in jvmOptions and `memory: {limit_mib}Mi` in resources"
             ),
             _ => format!(
-                "give the broker a budget of {budget_mib} MiB in a container of at least {limit_mib} MiB"
+                "give the broker a container of at least {limit_mib} MiB, for a budget of {budget_mib} MiB"
             ),
         }
     }

@@ -259,6 +259,11 @@ impl BrokerConfig {
         Self { inner: Arc::new(Inner { derived, values, ..(*self.inner).clone() }) }
     }
 
+    /// Whether [`Self::with_defaults`] has given the property a default, even one that equals the built-in one.
+    pub fn has_replaced_default(&self, name: &str) -> bool {
+        index_of(Scope::Broker, name).is_some_and(|index| self.inner.derived.contains_key(&index))
+    }
+
     /// The Kafka release whose defaults and validation apply to this configuration.
     pub fn release(&self) -> Release {
         self.inner.written.release()
