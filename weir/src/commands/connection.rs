@@ -187,6 +187,10 @@ pub(crate) fn read_text(path: &Path, limit_bytes: u64) -> Result<String, String>
     );
     match file.limit() {
         0 => Err(failed(&format_args!("it is larger than {} MiB", limit_bytes >> 20))),
+        // The NULs of a file in another encoding would become part of a password.
+        _ if text.as_ref().is_ok_and(|it| it.contains('\0')) => {
+            Err(failed(&"it has a NUL character; save it as plain text"))
+        }
         _ => text.map_err(|error| failed(&error)),
     }
 }
@@ -212,4 +216,24 @@ fn block_on_erased<T>(
     // A name lookup or a read of standard input may still be blocked, and must not delay the exit.
     runtime.shutdown_background();
     outcome
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_text_file_is_read_exactly_or_refused() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let read = |bytes: &[u8]| {
+            std::fs::write(&file, bytes).unwrap();
+            read_text(file.path(), 8)
+        };
+        for bytes in [&b"p\xc3\xa4"[..], b"\xef\xbb\xbfp\xc3\xa4", b"\xff\xfep\0\xe4\0"] {
+            assert_eq!(read(bytes).as_deref(), Ok("pä"));
+        }
+        for (bytes, cause) in [(&b"p\xe4"[..], "UTF-8"), (b"p\0w\0", "NUL"), (b"123456789", "larger")] {
+            assert!(read(bytes).unwrap_err().contains(cause), "{cause}");
+        }
+    }
 }

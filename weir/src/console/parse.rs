@@ -109,6 +109,7 @@ impl Parser {
         match Encoding::for_bom(line).filter(|_| !self.keeps_bytes) {
             None => Ok(line),
             Some((encoding, mark_bytes)) if encoding == UTF_8 => Ok(&line[mark_bytes..]),
+            Some(_) if self.line_separator != b"\n" => Ok(line),
             Some(_) => Err(
                 "the input is UTF-16; convert it with iconv -f UTF-16 -t UTF-8, or send it as it is with --keep-bytes".to_owned(),
             ),

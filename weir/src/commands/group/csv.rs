@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use csv::{ReaderBuilder, WriterBuilder};
+use csv::{QuoteStyle, ReaderBuilder, WriterBuilder};
 use weir_client::TopicPartition;
 
 /// Offsets by group. Lines without a group are under `None`.
@@ -11,8 +11,11 @@ pub(super) type Plans = BTreeMap<Option<String>, BTreeMap<TopicPartition, i64>>;
 pub(super) fn line(group: Option<&str>, partition: &TopicPartition, offset: i64) -> String {
     let (index, offset, mut bytes) = (partition.partition.to_string(), offset.to_string(), Vec::new());
     let fields = group.into_iter().chain([&*partition.topic, &index, &offset]);
+    let style =
+        if group.is_some_and(|id| id.trim() != id) { QuoteStyle::Always } else { QuoteStyle::Necessary };
     // The buffer only has to hold a usual line, and the writer flushes it when it is dropped.
     WriterBuilder::new()
+        .quote_style(style)
         .buffer_capacity(128)
         .from_writer(&mut bytes)
         .write_record(fields)
@@ -31,14 +34,14 @@ pub(super) fn parse(text: &str) -> Result<Plans, String> {
         let record = record.map_err(|error| error.to_string())?;
         let Some(last) = (0..record.len()).rfind(|index| !record[*index].trim().is_empty()) else { continue };
         // A record's position is before the empty lines that precede it.
-        let number = || {
-            let rest = text[record.position().map_or(0, |it| it.byte() as usize)..].trim_start();
-            1 + text[..text.len() - rest.len()].matches('\n').count()
-        };
+        let rest = text[record.position().map_or(0, |it| it.byte() as usize)..].trim_start();
+        let number = || 1 + text[..text.len() - rest.len()].matches('\n').count();
         let (group, partition, offset) =
             entry(&Vec::from_iter(record.iter().take(last + 1))).ok_or_else(|| {
                 format!("line {} is not [GROUP,]TOPIC,PARTITION,OFFSET with numbers from 0", number())
             })?;
+        // Only quotes make spaces part of a group id.
+        let group = group.map(|id| if rest.starts_with('"') { id } else { id.trim() }.to_owned());
         if plans
             .entry(group)
             .or_default()
@@ -51,12 +54,12 @@ pub(super) fn parse(text: &str) -> Result<Plans, String> {
     Ok(plans)
 }
 
-fn entry(fields: &[&str]) -> Option<(Option<String>, TopicPartition, i64)> {
+fn entry<'a>(fields: &[&'a str]) -> Option<(Option<&'a str>, TopicPartition, i64)> {
     let (group @ ([] | [_]), [topic, index, offset]) = fields.split_last_chunk()? else { return None };
     let offset = offset.trim().parse().ok().filter(|offset| *offset >= 0)?;
     let index = index.trim().parse().ok().filter(|index| *index >= 0)?;
     let topic = Some(topic.trim()).filter(|topic| !topic.is_empty())?;
-    Some((group.first().map(|id| (*id).to_owned()), TopicPartition::new(topic, index), offset))
+    Some((group.first().copied(), TopicPartition::new(topic, index), offset))
 }
 
 #[cfg(test)]
@@ -75,6 +78,11 @@ mod tests {
         ] {
             assert_eq!(parse(text), Ok(Plans::from([(None, offsets.clone().into())])), "{text:?}");
         }
+    }
+
+    #[test]
+    fn spaces_around_a_group_id_do_not_name_another_group() {
+        assert_eq!(parse(" g1 , t, 0, 5"), parse("g1,t,0,5"));
     }
 
     #[test]
