@@ -107,7 +107,7 @@ def build(client: str, directory: Path) -> list[str]:
         subprocess.run(["go", "build", "-mod=readonly", "-o", program, PEERS / "franz.go"], cwd=brokers.ROOT / "tests/interop/go", check=True)
     elif client == "Java":
         jars = f"{INTEROP}/kafka-4.4.0/libs/*"
-        subprocess.run(["javac", "--release", "17", "-proc:none", "-d", program, "-cp", jars, PEERS / "Peer.java"], check=True)
+        subprocess.run([*brokers.JAVAC, "-d", program, "-cp", jars, PEERS / "Peer.java"], check=True)
         # The parallel collector takes the least CPU time. Compiler threads must stay alive for their time to be subtracted.
         return ["java", "-Xmx2g", "-XX:+UseParallelGC", "-XX:-UseDynamicNumberOfCompilerThreads",
                 f"-Dlog4j2.configurationFile={brokers.JAVA / 'log4j2.properties'}", "-cp", f"{program}:{jars}", "Peer"]

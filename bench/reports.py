@@ -116,7 +116,7 @@ def compiled(main_class: str, directory: Path, options: list[str]) -> list[str]:
     directory.mkdir(parents=True)
     libraries = [f"{brokers.INTEROP}/{KAFKA}/libs/*", f"{brokers.INTEROP}/reports/{main_class}/libs/*"]
     class_path = ":".join([*(reversed(libraries) if main_class in DOCTOR_APPLICATIONS else libraries), f"{directory}/classes"])
-    subprocess.run(["javac", "--release", "17", f"-J{FIRST_COMPILER}", "-proc:none", "-d", directory / "classes", "-cp", class_path, SOURCES / "Site.java",
+    subprocess.run([*brokers.JAVAC, "-d", directory / "classes", "-cp", class_path, SOURCES / "Site.java",
                     SOURCES / f"{main_class}.java"], check=True)
     return [*brokers.DIE_WITH_PARENT, brokers.java_17(), FIRST_COMPILER, f"-Dlog4j.configuration=file:{brokers.JAVA / 'log4j.properties'}", *options,
             "-cp", class_path, main_class]

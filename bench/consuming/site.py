@@ -57,7 +57,7 @@ class Site:
         """Compiles a program of clients/ once."""
         path = f"{self.directory}:{jars_of(main_class)}/*"
         if not (self.directory / f"{main_class}.class").exists():
-            subprocess.run(["javac", "-J-XX:TieredStopAtLevel=1", "--release", "17", "-proc:none", "-nowarn", "-cp", path, "-d", self.directory,
+            subprocess.run([*brokers.JAVAC, "-cp", path, "-d", self.directory,
                             *(client.PEERS / f"{it}.java" for it in (main_class, *helpers))], check=True)
         return path
 

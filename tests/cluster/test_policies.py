@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from weirtest import jvm
+from weirtest import brokers, jvm
 from weirtest.cluster import KAFKA_3, KAFKA_4, WEIR, Cluster
 from weirtest.kit import check, equal
 
@@ -19,7 +19,7 @@ POLICIES = {"create.topic.policy.class.name": "Rules", "alter.config.policy.clas
 @pytest.mark.parametrize("version", [KAFKA_4, pytest.param(KAFKA_3, marks=pytest.mark.full)])
 def test_policies_apply_through_a_combined_node_and_through_a_broker(test, version):
     classes = test.scratch / "classes"
-    subprocess.run(["javac", "--release", "17", "-proc:none", "-cp", f"{jvm.libs(version)}/*", "-d", classes, Path(__file__).with_name("Rules.java")], check=True)
+    subprocess.run([*brokers.JAVAC, "-cp", f"{jvm.libs(version)}/*", "-d", classes, Path(__file__).with_name("Rules.java")], check=True)
 
     def prepare(cluster):
         cluster[1].prefix = ["env", f"CLASSPATH={classes}"]

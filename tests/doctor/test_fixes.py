@@ -54,7 +54,7 @@ class Bench:
     def __init__(self, base: Path) -> None:
         self.base = base
         self.shared: brokers.Broker | None = None
-        subprocess.run(["javac", "--release", "17", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", LIBS, "-d", base, HERE / "Workload.java"],
+        subprocess.run([*brokers.JAVAC, "-cp", LIBS, "-d", base, HERE / "Workload.java"],
                        check=True, timeout=TIMEOUT_S)
 
     def directory(self) -> Path:

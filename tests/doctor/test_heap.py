@@ -25,7 +25,7 @@ pytestmark = [pytest.mark.jvm, pytest.mark.xdist_group("doctor-heap")]
 @pytest.fixture(scope="module")
 def dump_of(module_scratch: Path):
     source = Path(__file__).with_name("FullHeap.java")
-    subprocess.run(["javac", "--release", "17", "-J-XX:TieredStopAtLevel=1", "-d", module_scratch, source], check=True, timeout=TIMEOUT_S)
+    subprocess.run([*brokers.JAVAC, "-d", module_scratch, source], check=True, timeout=TIMEOUT_S)
 
     def dump_of(failure: str, *options: str, java: Path | str = "java") -> Path:
         dump = module_scratch / f"{failure}{''.join(options)}.hprof"

@@ -252,7 +252,7 @@ class Attempt:
 def classes(module_scratch: Path) -> Path:
     """They are compiled against the older release, and run on both."""
     directory = module_scratch / "classes"
-    subprocess.run(["javac", "-J-XX:TieredStopAtLevel=1", "--release", "17", "-proc:none", "-cp", f"{jvm.libs('3.9.2')}/*:{CONNECTORS}/*", "-d", directory,
+    subprocess.run([*brokers.JAVAC, "-cp", f"{jvm.libs('3.9.2')}/*:{CONNECTORS}/*", "-d", directory,
                     *(Path(__file__).with_name(f"{name}.java") for name in ("HeapLoads", "Changes", "HeldObjects", "BrokerParts"))], check=True, timeout=TIMEOUT_S)
     (directory / "META-INF/services").mkdir(parents=True)
     (directory / "META-INF/services/org.apache.kafka.connect.sink.SinkConnector").write_text("HeapLoads$Archive\nHeldObjects$Reports\n")

@@ -131,7 +131,7 @@ def test_spring_kafka(test, weir_jar, spring, version, protocol, security):
     config = deployment.file("consumer", {"group.id": "spring", "group.protocol": protocol, "auto.offset.reset": "earliest"})
     deployment.produce(500)
     command = launcher.command(version, jars=f"spring-{spring}")
-    test.run("javac", "--release", "17", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-nowarn", "-d", "classes", "-cp", command[-1], SOURCES / "SpringListener.java")
+    test.run(*brokers.JAVAC, "-d", "classes", "-cp", command[-1], SOURCES / "SpringListener.java")
     command[-1] += ":classes"
     output = test.run(*command, "SpringListener", config, deployment.topic, len(deployment.values))
     deployment.check_read(re.findall(r"^accepted (.*)", output, re.MULTILINE))

@@ -44,7 +44,7 @@ class Backlog:
     def start(self, has_agent, *arguments, source=None, jars="", setting="memory=auto"):
         *java, path = brokers.java_command("3.9.2", f"{self.heap_mb}m", ["-XX:+ExitOnOutOfMemoryError", *[agent.flag(setting)] * has_agent])
         if source:
-            self.test.run("javac", "--release", "17", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-nowarn", "-d", ".", "-cp", f"{path}:{jars}",
+            self.test.run(*brokers.JAVAC, "-d", ".", "-cp", f"{path}:{jars}",
                           Path(__file__).parent / source)
         self.process = self.test.spawn(*java, f"{path}:.:{jars}", *arguments)
         self.lines = lines_of(self.process)

@@ -24,7 +24,7 @@ SOME_CODES = ["UNKNOWN_SERVER_ERROR", "CORRUPT_MESSAGE", "UNKNOWN_TOPIC_OR_PARTI
 def outcomes(test, jar, version, program, *arguments):
     """{case: outcome} from the program's lines. `jar` is None for the stock consumer."""
     if not (test.scratch / f"{program}.class").exists():
-        test.run("javac", *(f"-J{it}" for it in brokers.QUICK), "--release", "17", "-nowarn", "-d", test.scratch,
+        test.run(*brokers.JAVAC, "-d", test.scratch,
                  "-cp", JARS / "kafka-clients-4.4.0.jar", SOURCES / f"{program}.java")
     launcher = Launcher(test, jar)
     *command, _ = launcher.command(version, heap="512m")

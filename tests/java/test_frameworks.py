@@ -38,7 +38,7 @@ def deploy(test, count=5):
 
 def compiled(test, command, name):
     """`command`, which ends with a class path, continued to run one of the programs in SOURCES."""
-    test.run("javac", "--release", "17", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-nowarn", "-d", "classes", "-cp", command[-1], SOURCES / f"{name}.java")
+    test.run(*brokers.JAVAC, "-d", "classes", "-cp", command[-1], SOURCES / f"{name}.java")
     return [*command[:-1], f"{command[-1]}:classes", name]
 
 

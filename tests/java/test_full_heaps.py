@@ -20,7 +20,7 @@ COLLECTOR = ["-XX:-UseSerialGC", "-XX:+UseG1GC", "-XX:+ExplicitGCInvokesConcurre
 
 def start(test, has_agent, heap, part, name, *arguments):
     *java, path = brokers.java_command("3.9.2", heap, [*COLLECTOR, "-XX:+ExitOnOutOfMemoryError", *[agent.flag("memory=auto")] * has_agent], part)
-    test.run("javac", "--release", "17", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-nowarn", "-d", ".", "-cp", path, Path(__file__).parent / f"backlogs/{name}.java")
+    test.run(*brokers.JAVAC, "-d", ".", "-cp", path, Path(__file__).parent / f"backlogs/{name}.java")
     process = test.spawn(*java, f"{path}:.", name, *arguments)
     lines_of(process)
     return process

@@ -199,7 +199,7 @@ def test_under_auto_no_producer_waits(test, classes, name):
 def test_the_status_says_what_is_not_limited(test, classes):
     app = Application(test, classes)
     (test.scratch / "Fetcher.java").write_text("package old.clients.consumer.internals; public class Fetcher {}")
-    test.run("javac", *(f"-J{it}" for it in agent.QUICK), "--release", "17", "-d", ".", "Fetcher.java")
+    test.run(*brokers.JAVAC, "-d", ".", "Fetcher.java")
     out, _ = app.run([Z, agent.flag("memory=auto,hold=5m")], [*app.jars("4.4.0"), test.scratch], "Producing", "statusBesideOtherConsumers")
     check(all(it in out for it in ("guard: off, because this collector", "not limited: share consumers", "not limited: the skipped clients")), out)
     test.prove("with ZGC, the guard is off, and a share consumer and an unknown client are listed as not limited")

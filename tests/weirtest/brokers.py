@@ -35,6 +35,8 @@ JVM_PERFORMANCE = ["-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:In
                    "-XX:+ExplicitGCInvokesConcurrent", "-Djava.awt.headless=true"]
 # For short-lived JVMs, in which the optimizing compiler and the verification of classes cost more than the work.
 QUICK = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData", "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"]
+# Compiles a program for the oldest JDK on which the tests run Kafka.
+JAVAC = ["javac", "-J-XX:+UseSerialGC", "-J-XX:TieredStopAtLevel=1", "--release", "17", "-proc:none", "-nowarn"]
 # A kind with this suffix, such as kafka-4.4.0-tuned, is a Kafka that is tuned for memory and still accepts requests of 100 MiB, as weir
 # does. bench/README.md gives the reason for each setting.
 TUNED = "-tuned"
