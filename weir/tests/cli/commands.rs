@@ -86,7 +86,7 @@ fn wrong_arguments_exit_with_2_and_show_the_correct_usage() {
 
 #[test]
 fn settings_that_are_wrong_are_all_named_with_value_and_limit() {
-    let output = weir(&["plan", "--override", "num.partitions=0", "--override", "memory.budget.bytes=64mb"]);
+    let output = weir(&["plan", "--override", "num.partitions=0", "--override", "message.max.bytes=64mb"]);
     let text = reason(&output);
     assert!(text.contains("invalid value 0 for num.partitions: value must be at least 1"), "{text}");
     assert!(text.contains("write 64MiB"), "{text}");

@@ -507,7 +507,7 @@ mod tests {
 
     #[test]
     fn every_wrong_value_is_reported_at_once() {
-        let errors = load("num.partitions=0\nlog.retention.ms=x\nmemory.budget.bytes=1mb").unwrap_err();
+        let errors = load("num.partitions=0\nlog.retention.ms=x\nmessage.max.bytes=1mb").unwrap_err();
         assert_eq!(errors.0.len(), 3, "{errors}");
         assert!(errors.to_string().contains("write 1MiB"));
     }
