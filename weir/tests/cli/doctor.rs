@@ -228,7 +228,21 @@ fn the_graphs_file_is_announced_leaves_nothing_and_is_not_required() {
     for (limit, directory) in [("1", temporary.path()), ("100000", &temporary.path().join("missing"))] {
         let (report, told) = run(limit, directory);
         assert!(told.contains("set TMPDIR") && report["heaps"][0]["problem"].is_string(), "{told}");
-        assert_eq!((&report["dumps"], &report["findings"]), (&whole["dumps"], &whole["findings"]));
+        // Only the graph finds the holders of the buffers that are neither cached nor mapped.
+        let all = |report: &Value| report["dumps"][0]["allocations"].as_array().unwrap().clone();
+        assert_eq!(all(&report).len(), all(&whole).len());
+        for (found, known) in all(&report).iter().zip(all(&whole)) {
+            let kind = known["kind"].as_str().filter(|it| ["cached", "mapped"].contains(it));
+            assert_eq!(
+                (found["kind"].as_str(), &found["bytes"]),
+                (kind.or(Some("unknown")), &known["bytes"])
+            );
+            assert!(kind != Some("cached") || *found == known, "{found}");
+        }
+        let ids = |report: &Value| {
+            Vec::from_iter(report["findings"].as_array().unwrap().iter().map(|it| it["id"].clone()))
+        };
+        assert_eq!(ids(&report), ids(&whole));
     }
     assert_eq!(fs::read_dir(temporary.path()).unwrap().count(), 0);
 }
