@@ -132,7 +132,8 @@ impl<'a> Measured<'a> {
         let row = self.allocated_for(thread);
         let is_for_suspect = suspect.is_some_and(|holder| {
             // An array that doubles needs three times its size within one generation, and may grow by more.
-            let was_doubling = holder.was_growing && (held >= free / 6 || held > self.holders.live_bytes / 2);
+            let was_doubling = (holder.was_growing && held >= free / 6)
+                || (holder.was_enlarged && held > self.holders.live_bytes / 2);
             // The free heap may have had no place for another of the holder's arrays.
             let largest = holder.largest_object_bytes;
             let has_large_entries = largest >= free / 4

@@ -163,7 +163,9 @@ pub struct Holder {
     pub(crate) bulk_class: String,
     /// The largest value of the field, if each of several threads has its own.
     pub(crate) per_thread_bytes: Option<u64>,
-    /// Whether the failed thread was enlarging one of the holder's collections or buffers.
+    /// Whether a variable of the failed thread shows that it was enlarging one of the holder's collections or buffers.
+    pub(crate) was_enlarged: bool,
+    /// The same, or else the class of the allocating method suggests it, because compiled code drops its variables.
     pub(crate) was_growing: bool,
     pub(crate) sources: Option<Sources>,
     /// The stack of the thread whose local variable leads to the holder, or else that of the failed thread.

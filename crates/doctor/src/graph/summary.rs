@@ -182,6 +182,9 @@ impl Scene<'_> {
         let call = on_stack.as_ref().filter(|place| place.input == Some(Input::Batch));
         let task =
             owner.and_then(|owner| graph.field(owner, "task")).or_else(|| self.called_task(call?.class));
+        let was_enlarged = failure::enlarged(graph)
+            .into_iter()
+            .any(|object| is_inside(object) && tree.below[object as usize] >= bytes / 16);
         let mut holder = Holder {
             stack: self.stack(root),
             workers: queue.map_or(Ok(None), |queue| workers::of(origin, graph, tree, queue))?,
@@ -215,7 +218,8 @@ impl Scene<'_> {
             per_thread_bytes: thread
                 .filter(|_| bytes >= tree.live_bytes / 20 && measure::is_one_per_root(tree, groups, top))
                 .map(|_| group.largest.0),
-            was_growing: self.was_growing(index, top),
+            was_enlarged,
+            was_growing: was_enlarged || self.failed_in_own_class(top),
             sources,
             process,
             owners: owners.iter().filter_map(|class| instances.get(*class)).map(|(_, count)| count).sum(),
@@ -228,26 +232,23 @@ impl Scene<'_> {
         Ok(holder)
     }
 
-    /// Whether the failed thread was enlarging one of the holder's collections or buffers. Compiled code drops its variables, so
-    /// the class of the allocating method is enough if the holder has most of the heap.
-    fn was_growing(&self, index: u8, top: u32) -> bool {
-        let Self { graph, tree, groups, choice, .. } = *self;
-        let (classes, group, bytes) =
-            (graph.classes, &groups.0[top as usize], choice.holders[usize::from(index)].1);
-        let is_part = |object: &u32| {
-            choice.holder_of[tree.mark[*object as usize] as usize] == Some(index)
-                && tree.below[*object as usize] >= bytes / 16
-        };
+    /// Whether the group `top` has most of the live objects, and a method of its class made the failed allocation.
+    fn failed_in_own_class(&self, top: u32) -> bool {
+        let Self { graph, tree, groups, .. } = *self;
+        let (classes, group) = (graph.classes, &groups.0[top as usize]);
         let (value, field) = (group.largest.1, classes.census.labels[group.label as usize]);
         // Only its owner can replace an array with a larger one.
         let is_array =
             classes.name(graph.class(value)).ends_with("[]") && matches!(field.kind, LabelKind::Field(_));
         let owner = if is_array { field.class } else { graph.class(value) };
         let is_own = |method: &u32| {
-            classes.lineage(owner).any(|class| class == classes.census.labels[*method as usize].class)
+            classes.declaring(*method) != "java.lang.Object"
+                && classes.lineage(owner).any(|class| class == classes.census.labels[*method as usize].class)
         };
-        failure::enlarged(graph).iter().any(is_part)
-            || (group.largest.0 > tree.live_bytes / 2 && failure::allocating(graph).iter().any(is_own))
+        // These methods create another object, even if they call one that enlarges it.
+        let creates = |method: u32| matches!(classes.member(method), "<init>" | "clone" | "toString");
+        let mut own = failure::allocating(graph).iter().copied().filter(is_own).peekable();
+        group.largest.0 > tree.live_bytes / 2 && own.peek().is_some() && !own.any(creates)
     }
 
     /// The stack that has the GC root `root`, or else that of the failed thread.

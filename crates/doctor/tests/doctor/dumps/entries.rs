@@ -104,3 +104,25 @@ fn a_holder_that_failed_to_grow_is_the_cause_although_the_heap_has_space() {
         expect(&jvm.failed(frames, 0), &["Export.rows", phrase]);
     }
 }
+
+#[test]
+fn a_constant_list_is_not_the_cause_of_another_lists_allocation() {
+    const LIST: &str = "java/util/ArrayList";
+    let too_large = ["so one allocation was too large", "!bound Export.rows"];
+    for (heap_mib, frames) in [
+        (12, &[(LIST, "<init>"), MAIN][..]),
+        (12, &[(LIST, "grow"), (LIST, "<init>"), MAIN]),
+        (12, &[("java/lang/Object", "clone"), MAIN]),
+        (64, &[(LIST, "grow"), MAIN]),
+    ] {
+        let mut jvm = Jvm::with_heap(heap_mib * MIB);
+        let rows = jvm.filled(2 * MIB);
+        jvm.root("app/Export", "rows", rows);
+        expect(&jvm.failed(frames, 0), &too_large);
+    }
+    // A variable shows which list it was.
+    let mut jvm = Jvm::with_heap(64 * MIB);
+    let rows = jvm.filled(2 * MIB);
+    jvm.root("app/Export", "rows", rows);
+    expect(&jvm.failed(&[(LIST, "grow"), MAIN], rows), &["bound Export.rows", "!too large"]);
+}
