@@ -36,8 +36,10 @@ pub(crate) fn describe(entries: &Entries) -> Text {
             (field.values, field.name.as_ref().map_or(String::new(), |name| format!(", \"{name}\"")));
         text!("{values} values{name}", "{values} 个值{name}")
     });
+    // Only the first element of a collection is read, so the others may differ.
+    let is_equal = |field: &Field| field.values == 1 && !field.path.contains("[]");
     let equal = list(
-        ranked.iter().copied().filter(|it| it.values == 1 && (copies.is_none() || it.name.is_some())),
+        ranked.iter().copied().filter(|it| is_equal(it) && (copies.is_none() || it.name.is_some())),
         |field| field.name.as_ref().map_or(String::new(), |name| format!("\"{name}\"")).into(),
     );
     let mut arrays: Vec<_> =

@@ -15,6 +15,7 @@ use super::tree::{ROOT, Tree};
 use crate::catalog::is_kafka;
 use crate::heap::ids::IdMap;
 use crate::hprof::{Origin, number};
+use crate::pattern::pattern;
 use crate::secrets::readable_name;
 
 const SAMPLE: u64 = 500;
@@ -27,8 +28,6 @@ const MAX_DEPTH: usize = 4;
 const MAX_FIELDS: usize = 64;
 /// The most objects that are searched in a collection inside an entry.
 const MAX_ELEMENTS: usize = 32;
-/// Arrays are compared by their length and by this many of their bytes.
-const MAX_ARRAY_BYTES: usize = 1 << 20;
 /// The most entries that are compared as a whole, and the most objects of each.
 const MAX_COPIES: usize = 50;
 const MAX_COPY_OBJECTS: usize = 1_000;
@@ -232,7 +231,8 @@ impl Walk<'_> {
             if let Some(field) = self.arrays(&column, &distinct)? {
                 fields.push(field);
             } else if is_shared && !(may_have_ids && distinct.len() > 1) {
-                fields.push(Field { path: column.path, values: distinct.len() as u64, ..Field::default() });
+                let values = self.values(&column, distinct.len());
+                fields.push(Field { path: column.path, values, ..Field::default() });
             } else if column.depth < MAX_DEPTH
                 && (layout.is_array || (layout.is_container && column.depth > 0))
             {
@@ -280,10 +280,10 @@ impl Walk<'_> {
             let (keys, values): (Vec<_>, Vec<_>) =
                 contents.iter().filter(|_| column.is_in_metric).filter_map(pair).unzip();
             for (tag, value) in graph.texts(self.origin, &keys, MAX_NAME_BYTES)?.into_iter().zip(values) {
-                found
-                    .entry(tag.and_then(|tag| readable_name(&tag)).unwrap_or_default())
-                    .or_default()
-                    .push(value);
+                // A key of another form may be the application's data.
+                if let Some(tag) = tag.filter(|tag| pattern!(r"^[a-z][a-zA-Z._-]{0,39}$").is_match(tag)) {
+                    found.entry(tag).or_default().push(value);
+                }
             }
             let first = contents.into_iter().find(|object| !graph.layout(*object).is_container);
             found.entry(String::new()).or_default().extend(first.filter(|_| keys.is_empty()));
@@ -317,20 +317,16 @@ impl Walk<'_> {
         let set = primitives.into_iter().filter(|(_, values)| values.iter().any(|value| *value != 0));
         let field = |((label, ..), values): ((u32, _, _), BTreeSet<u64>)| Field {
             path: if is_boxed { column.path.clone() } else { joined(&column.path, classes.member(label)) },
-            values: values.len() as u64,
+            values: self.values(column, values.len()),
             is_number: true,
             ..Field::default()
         };
         Ok(set.map(field).collect())
     }
 
-    /// The size in bytes and the checksum of a primitive array.
-    fn checksum(&self, array: u32) -> io::Result<Option<(u64, u32)>> {
-        Ok(self.graph.array(self.origin, array, MAX_ARRAY_BYTES)?.map(|(kind, length, bytes)| {
-            let mut crc = Crc::new();
-            crc.update(&bytes);
-            (u64::from(length) * kind.size_bytes(0) as u64, crc.sum())
-        }))
+    /// The number of a column's values. If some entries have a null or an object of another class there, that is one more.
+    fn values(&self, column: &Column, found: usize) -> u64 {
+        found as u64 + u64::from(column.objects.len() < self.sample.len())
     }
 
     /// Compares a column's contents, if it has strings or primitive arrays.
@@ -342,7 +338,7 @@ impl Walk<'_> {
             .map(|object| graph.characters(*object).unwrap_or(*object))
             .collect::<BTreeSet<_>>()
         {
-            let Some(content) = self.checksum(array)? else { return Ok(None) };
+            let Some(content) = graph.checksum(self.origin, array)? else { return Ok(None) };
             contents.push(content);
         }
         contents.sort_unstable();
@@ -358,7 +354,7 @@ impl Walk<'_> {
         };
         Ok(Some(Field {
             path: column.path.clone(),
-            values: contents.len() as u64,
+            values: self.values(column, contents.len()),
             name: common_name(names.into_iter().filter_map(|name| readable_name(&name?)).collect()),
             array_bytes: Some(array_bytes),
             is_copied: copied > sample_bytes / 4 && 4 * contents.len() <= distinct.len(),
@@ -375,25 +371,29 @@ impl Walk<'_> {
         let entries =
             self.sample.iter().filter(|entry| size(entry) == bytes).step_by(count.div_ceil(MAX_COPIES));
         let contents = entries.map(|entry| self.content(*entry)).collect::<io::Result<Vec<_>>>()?;
-        let most = most_frequent(contents.iter()).filter(|(_, count)| 2 * count > contents.len());
+        let most = most_frequent(contents.iter().flatten()).filter(|(_, count)| 2 * count > contents.len());
         Ok(most.map(|(_, count)| (count as u64, contents.len() as u64)))
     }
 
-    /// A checksum of the objects that belong to an entry. Any other object counts by its identity.
-    fn content(&self, entry: u32) -> io::Result<u32> {
+    /// A checksum of the objects that belong to an entry. Any other object counts by its identity. It is `None` if the
+    /// entry is too large to be read as a whole.
+    fn content(&self, entry: u32) -> io::Result<Option<u32>> {
         let (graph, mut crc) = (self.graph, Crc::new());
         let (mut objects, mut places, mut next) = (vec![entry], HashMap::from([(entry, 0)]), 0);
-        while let Some(&object) = objects.get(next).filter(|_| next < MAX_COPY_OBJECTS) {
+        while let Some(&object) = objects.get(next) {
+            if objects.len().max(graph.references(object).len()) > MAX_COPY_OBJECTS {
+                return Ok(None);
+            }
             crc.update(&graph.class(object).to_be_bytes());
-            crc.update(&self.checksum(object)?.map_or(0, |(_, sum)| sum).to_be_bytes());
+            crc.update(&graph.checksum(self.origin, object)?.map_or(0, |(_, sum)| sum).to_be_bytes());
             let bytes = graph.fields(self.origin, object)?;
             graph
                 .classes
                 .primitives(graph.class(object))
                 .for_each(|(.., place)| crc.update(bytes.get(place).unwrap_or_default()));
-            for &target in graph.references(object).iter().take(MAX_COPY_OBJECTS) {
+            for &target in graph.references(object) {
                 let is_own = target != 0 && places.contains_key(&self.tree.parent[target as usize]);
-                if is_own && objects.len() < 2 * MAX_COPY_OBJECTS && !places.contains_key(&target) {
+                if is_own && !places.contains_key(&target) {
                     places.insert(target, objects.len() as u32);
                     objects.push(target);
                 }
@@ -401,7 +401,7 @@ impl Walk<'_> {
             }
             next += 1;
         }
-        Ok(crc.sum())
+        Ok(Some(crc.sum()))
     }
 }
 

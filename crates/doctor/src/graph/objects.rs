@@ -5,6 +5,8 @@
 use std::collections::{BTreeMap, HashSet};
 use std::io;
 
+use flate2::Crc;
+
 use super::census::{JVM_ROOTS, LOCALS, THREADS};
 use super::classes::{Classes, Extra, Layout, TRANSPARENT};
 use crate::catalog::is_jdk;
@@ -318,6 +320,24 @@ impl<'a> Graph<'a> {
         let mut bytes = vec![0; (length as usize).saturating_mul(kind.size_bytes(0)).min(max_bytes)];
         origin.fill(at + 5, &mut bytes)?;
         Ok(Some((kind, length, bytes)))
+    }
+
+    /// The size in bytes and the checksum of a whole primitive array.
+    pub(super) fn checksum(&self, origin: &Origin, array: u32) -> io::Result<Option<(u64, u32)>> {
+        const CHUNK_BYTES: u64 = 1 << 18;
+        let Some(((kind, length, _), at)) = self.array(origin, array, 0)?.zip(self.place(array)) else {
+            return Ok(None);
+        };
+        let bytes = u64::from(length) * kind.size_bytes(0) as u64;
+        let (mut chunk, mut crc) = (vec![0; bytes.min(CHUNK_BYTES) as usize], Crc::new());
+        // A truncated dump may end inside the array.
+        let (start, end) = (at + 5, (at + 5 + bytes).min(origin.size_bytes));
+        for from in (start..end).step_by(CHUNK_BYTES as usize) {
+            let part = &mut chunk[..(end - from).min(CHUNK_BYTES) as usize];
+            origin.fill(from, part)?;
+            crc.update(part);
+        }
+        Ok(Some((bytes, crc.sum())))
     }
 
     /// The value of each integer or boolean field.

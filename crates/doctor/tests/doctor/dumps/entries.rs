@@ -126,3 +126,61 @@ fn a_constant_list_is_not_the_cause_of_another_lists_allocation() {
     jvm.root("app/Export", "rows", rows);
     expect(&jvm.failed(&[(LIST, "grow"), MAIN], rows), &["bound Export.rows", "!too large"]);
 }
+
+#[test]
+fn entries_that_differ_only_at_their_end_are_not_copies() {
+    let mut jvm = Jvm::with_heap(11 * MIB);
+    let arrays = [1, 2, 3, 4, 5, 6, 7, 8].map(|last| {
+        let array = jvm.bytes(MIB + 100_000);
+        *jvm.writer.objects.last_mut().unwrap().last_mut().unwrap() = last;
+        array
+    });
+    let pages = jvm.list(&arrays);
+    jvm.root("app/Main", "PAGES", pages);
+    expect(&jvm.failed(&[MAIN], 0), &["differ in the content (8 values)", "!copies", "!own copy"]);
+
+    let mut jvm = Jvm::with_heap(5 * MIB);
+    let orders = [1, 2, 3, 4, 5, 6, 7, 8].map(|last| {
+        let mut lines: Vec<_> = (0..1_100).map(|_| jvm.bytes(1)).collect();
+        lines.push(jvm.writer.text(&format!("canary-{last}")));
+        let (lines, body) = (jvm.list(&lines), jvm.bytes(500_000));
+        jvm.object("app/Order", &[("lines", lines), ("body", body)])
+    });
+    let orders = jvm.list(&orders);
+    jvm.root("app/Main", "ORDERS", orders);
+    expect(&jvm.failed(&[MAIN], 0), &["Compared 8 of 8 × Order", "!copies"]);
+}
+
+#[test]
+fn a_field_that_some_entries_lack_is_not_equal() {
+    let dump = orders(|jvm, number| {
+        let error = if number % 5 < 3 { jvm.writer.text("canary") } else { 0 };
+        let body = jvm.bytes(3_000 + 2 * number);
+        jvm.object("app/Order", &[("error", error), ("body", body)])
+    });
+    expect(&dump, &["error (2 values)", "!equal in"]);
+}
+
+#[test]
+fn collections_are_not_equal_by_their_first_element() {
+    let dump = orders(|jvm, number| {
+        let tags = [0, number].map(|it| jvm.writer.text(&format!("canary-{it}")));
+        let (tags, body) = (jvm.list(&tags), jvm.bytes(3_000 + 2 * number));
+        jvm.object("app/Order", &[("tags", tags), ("body", body)])
+    });
+    expect(&dump, &["× Order", "!equal in"]);
+}
+
+#[test]
+fn a_tag_is_named_only_if_its_key_has_the_form_of_one() {
+    let dump = orders(|jvm, number| {
+        let tags = ["region", "canary@example.com"].map(|key| {
+            let (key, value) = (jvm.writer.text(key), jvm.writer.text(&format!("canary-{}", number % 7)));
+            jvm.object("io/micrometer/ImmutableTag", &[("key", key), ("value", value)])
+        });
+        let (tags, samples) = (jvm.list(&tags), jvm.bytes(3_800));
+        let id = jvm.object("io/micrometer/Meter$Id", &[("tags", tags)]);
+        jvm.object("io/micrometer/Gauge", &[("id", id), ("samples", samples)])
+    });
+    expect(&dump, &["id.tags[region] (7 values)"]);
+}
