@@ -1,6 +1,7 @@
 //! Counts a log's warnings and its reports of leaks. A message may quote a record, so reports name only loggers and methods.
 
 use super::broker_log::level;
+use super::clock::date_ms;
 use super::details::{Details, Located};
 use super::failure::frame;
 use super::lines::excerpt;
@@ -15,6 +16,8 @@ const WARNING_WORDS: usize = 16;
 pub(crate) struct Warning {
     pub(crate) logger: Option<String>,
     pub(crate) count: u64,
+    /// The time of the first one, by the clock of the process that wrote the log.
+    pub(crate) first_ms: Option<i64>,
     /// The method that created a leaked object, if the report has a stack.
     pub(crate) method: Option<String>,
 }
@@ -32,12 +35,19 @@ impl Warnings {
         let level = level(text).filter(|_| is_entry);
         let first = || {
             let logger = level.and_then(|(start, _)| logger(&text[start..]));
-            Located { file: at.file, line: at.line, value: Warning { logger, ..Warning::default() } }
+            Located {
+                file: at.file,
+                line: at.line,
+                value: Warning { logger, first_ms: date_ms(text), ..Warning::default() },
+            }
         };
         let is_netty = text.contains("LEAK: ByteBuf.release() was not called");
         let is_leak = matches!(level, Some((_, "WARN" | "ERROR")))
-            && pattern!(r"\bLEAK: |[Ll]eak detect|(?:memory|[Rr]esource) leak|was not shutdown properly")
-                .is_match(text);
+            && pattern!(
+                r"\bLEAK: |leak detection triggered|Apparent connection leak|likely to create a memory leak",
+                r"|was not shutdown properly",
+            )
+            .is_match(text);
         if is_netty || is_leak {
             let leak = &mut details.leaks.entry(is_netty).or_insert_with(first).value;
             leak.count += 1;

@@ -110,7 +110,7 @@ fn explain(
         _ if by_threads == Some(true) => thread_cache(model, failure, full, usage),
         Owner::Netty if let Some((proof, fix)) = netty_limit::leak(model) => {
             let cause = Text::join([&netty_limit::never_released(), &proof.says], " ", "");
-            return Explanation { evidence: vec![proof], ..Explanation::new(cause, vec![fix]) };
+            return Explanation { cause, remedies: vec![fix, fixes::shrink_netty()], evidence: vec![proof] };
         }
         Owner::Netty => asked(
             text!(

@@ -27,11 +27,13 @@ pub(super) fn find(model: &Model<'_>) -> Vec<Finding> {
                 "{name} holds {size} ({bytes} bytes) of direct memory in {count} buffers",
                 "{name} 在 {count} 个缓冲区中持有 {size}（{bytes} 字节）直接内存"
             );
+            let mut remedies = Vec::new();
             let (cause, fix) = if let Some((proof, fix)) = leak {
                 let says = &proof.says;
                 title = text!("{title}. {says}", "{title}。{says}"; title, says);
                 evidence.push(proof);
-                (super::netty_limit::never_released(), fix)
+                remedies.push(fix);
+                (super::netty_limit::never_released(), crate::fixes::shrink_netty())
             } else if name.contains("SslTransportLayer.") {
                 tls_connections()
             } else if crate::model::owner::is_tiered_plugin(name) {
@@ -62,13 +64,14 @@ pub(super) fn find(model: &Model<'_>) -> Vec<Finding> {
                     ),
                 )
             };
+            remedies.push(fix);
             findings.push(Finding {
                 id: "held-buffers",
                 severity: if owner.sum.bytes >= limit / 2 { Severity::Warning } else { Severity::Note },
                 title,
                 cause,
                 evidence,
-                remedies: vec![fix],
+                remedies,
             });
         }
     }

@@ -46,7 +46,7 @@ pub use headline::Headline;
 pub use render::evidence_text;
 pub(crate) use render::{findings_text, headline_text, no_finding, proofs};
 
-use crate::fixes::explanation::is_unconfirmed;
+use crate::fixes::explanation::{is_open, is_unconfirmed};
 use crate::fixes::{self, CAP_BYTES, Fix, TRANSFER_BYTES, trial};
 use crate::format::{exact, human};
 use crate::graph::Holder;
@@ -182,11 +182,15 @@ pub(crate) fn apply_rules<'a>(model: &'a Model<'a>) -> (Vec<Finding>, Option<&'a
         (finding.severity, headline::rank(finding), std::cmp::Reverse(finding.frees_bytes()))
     });
     if let Some(failure) = findings.first_mut().filter(|first| first.severity != Severity::Note) {
-        for (proof, _) in [true, false].into_iter().filter_map(|of_netty| model.leak(of_netty)) {
-            if !failure.evidence.contains(&proof) {
+        let is_open = is_open(&failure.cause);
+        for of_netty in [true, false] {
+            let Some((proof, _)) = model.leak(of_netty).filter(|it| !failure.evidence.contains(&it.0)) else {
+                continue;
+            };
+            if is_open && !model.is_late_leak(of_netty) {
                 failure.cause = Text::join([&failure.cause, &proof.says], " ", "");
-                failure.evidence.push(proof);
             }
+            failure.evidence.push(proof);
         }
     }
     (findings, holder.flatten())

@@ -51,13 +51,14 @@ fn finding(model: &Model<'_>, severity: Severity, title: Text, mut evidence: Vec
         "a higher limit only delays a leak; {CACHE_CAP} has no effect on Netty",
         "更高的上限只会推迟泄漏；{CACHE_CAP} 对 Netty 的内存不起作用"
     );
-    let (cause, fix) =
-        leak(model).map_or((cause, Fix::new(action, true).caution(caution)), |(proof, fix)| {
-            let cause = Text::join([&never_released(), &proof.says], " ", "");
-            evidence.push(proof);
-            (cause, fix)
-        });
-    Finding { id: "netty-limit", severity, title, cause, evidence, remedies: vec![fix] }
+    let mut remedies = vec![Fix::new(action, true).caution(caution)];
+    let cause = leak(model).map_or(cause, |(proof, fix)| {
+        let cause = Text::join([&never_released(), &proof.says], " ", "");
+        evidence.push(proof);
+        remedies.insert(0, fix);
+        cause
+    });
+    Finding { id: "netty-limit", severity, title, cause, evidence, remedies }
 }
 
 pub(super) fn never_released() -> Text {
@@ -67,9 +68,9 @@ pub(super) fn never_released() -> Text {
     )
 }
 
-/// Netty's own report of a leak, if a log has one, and its fix.
+/// Netty's own report of a leak, if a log has one before the failure, and its fix.
 pub(super) fn leak(model: &Model<'_>) -> Option<(Proof, Fix)> {
-    let (proof, method) = model.leak(true)?;
+    let (proof, method) = model.leak(true).filter(|_| !model.is_late_leak(true))?;
     let action = match method {
         Some(method) => text!(
             "release every ByteBuf that {method} allocates, or upgrade the library that it belongs to",

@@ -146,6 +146,14 @@ pub(crate) fn is_unconfirmed(cause: &Text) -> bool {
     cause.en.contains(UNCONFIRMED)
 }
 
+/// Whether the text of a cause leaves open what has filled the memory.
+pub(crate) fn is_open(cause: &Text) -> bool {
+    is_unconfirmed(cause)
+        || ["does not show", "No stack trace shows", "not one that the doctor knows"]
+            .iter()
+            .any(|words| cause.en.contains(words))
+}
+
 /// Checks whether a cause can hold enough of the exhausted heap or direct memory to be stated, and words its explanation
 /// accordingly.
 pub(crate) fn weigh(model: &Model<'_>, kind: MemoryKind, found: Explanation, share: Share) -> Explanation {

@@ -296,6 +296,19 @@ impl<'a> Model<'a> {
         Some((self.facts.proof(found.file, found.line, says), method))
     }
 
+    /// Whether the first report of a leak is known to be later than every logged failure. It may then be a consequence.
+    pub(crate) fn is_late_leak(&self, of_netty: bool) -> bool {
+        let Some(leak) = self.details.leaks.get(&of_netty) else { return false };
+        let logs = self.facts.evidence.broker_logs.iter();
+        let mut failures =
+            logs.flat_map(|log| log.value.out_of_memory.iter().map(|it| (log.file, it.repeats))).peekable();
+        failures.peek().is_some()
+            && failures.all(|(file, failure)| match leak.value.first_ms.zip(failure.latest_ms) {
+                Some((reported, failed)) if reported != failed => reported > failed,
+                _ => file == leak.file && leak.line > failure.last_line,
+            })
+    }
+
     /// The smallest heap that holds the live objects and a failed allocation, with half as much again for the collector.
     pub(crate) fn heap_needed(&self) -> u64 {
         let at_startup = self.is_broker().then(|| self.facts.setting("log.cleaner.dedupe.buffer.size"));

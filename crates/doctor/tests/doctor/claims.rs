@@ -14,21 +14,35 @@ fn brief(input: &str) -> String {
 }
 
 #[test]
-fn nettys_leak_report_names_the_method_and_replaces_the_limits() {
+fn nettys_leak_report_names_the_method_if_it_precedes_the_failure() {
     let leak = format!(
         "{ENTRY} ERROR LEAK: ByteBuf.release() was not called before it's garbage-collected.\nRecent access records:\n#1:\n\
          \tapp.Writer.flush(Writer.java:1)\nCreated at:\n\tio.netty.buffer.PooledByteBufAllocator.newDirectBuffer(P.java:1)\n\
          \tapp.Bridge.encode(Bridge.java:4)\n\tapp.Bridge.main(Bridge.java:9)\n (io.netty.util.ResourceLeakDetector)\n"
     );
-    for failure in [
-        "io.netty.util.internal.OutOfDirectMemoryError: failed to allocate 16777216 byte(s) of direct memory (used: 67108864, max: 67108864)\n",
-        "java.lang.OutOfMemoryError: Cannot reserve 4194304 bytes of direct buffer memory (allocated: 67100000, limit: 67108864)\n\
-         \tat java.nio.Bits.reserveMemory(Bits.java:1)\n\tat io.netty.buffer.PoolArena$DirectArena.newChunk(PoolArena.java:1)\n",
+    for (failure, limit) in [
+        (
+            "io.netty.util.internal.OutOfDirectMemoryError: failed to allocate 16777216 byte(s) of direct memory (used: 67108864, max: 67108864)\n",
+            "set -Dio.netty.maxDirectMemory",
+        ),
+        (
+            "java.lang.OutOfMemoryError: Cannot reserve 4194304 bytes of direct buffer memory (allocated: 67100000, limit: 67108864)\n\
+             \tat java.nio.Bits.reserveMemory(Bits.java:1)\n\tat io.netty.buffer.PoolArena$DirectArena.newChunk(PoolArena.java:1)\n",
+            "shrink Netty's pool",
+        ),
     ] {
         let text = brief(&format!("{leak}{ENTRY} ERROR Could not publish (app.Bridge)\n{failure}"));
         assert!(text.contains("fix 1 release every ByteBuf that app.Bridge.encode allocates"), "{text}");
         assert!(text.contains("release() was not called") && !text.contains("frees"), "{text}");
         assert!(!report(failure).contains("release every") && !report(failure).contains("frees"));
+        let logged = format!("{ENTRY} ERROR Could not publish (app.Bridge)\n{failure}");
+        let text = report(&format!("{leak}{logged}"));
+        assert!(text.contains(&format!("fix 2 {limit}")), "{text}");
+        for late in [format!("{logged}{leak}"), leak.replace("12-01", "12-30") + &logged] {
+            let text = report(&late);
+            assert!(text.contains(limit) && !text.contains("release every"), "{text}");
+            assert!(text.contains("release() was not") && !brief(&late).contains("release()"), "{text}");
+        }
     }
 }
 
@@ -58,4 +72,27 @@ fn a_record_that_the_cleaner_cannot_expand_is_already_stored() {
     let text = report(&failure("kafka.log.LogCleaner$CleanerThread.doWork"));
     assert!(text.contains("compaction has stopped") && text.contains("from being compacted"), "{text}");
     assert!(!report(&failure("kafka.server.KafkaRequestHandler.run")).contains("compaction has stopped"));
+}
+
+#[test]
+fn a_warning_that_only_mentions_a_leak_is_no_report() {
+    for warning in [
+        "Leak detection is disabled (com.zaxxer.hikari.HikariConfig)",
+        "Bad ticket: a memory leak (app.Desk)",
+    ] {
+        let text = report(&format!("{ENTRY} WARN {warning}\n{ENTRY} ERROR Failed (app.Main)\n{FULL_HEAP}"));
+        assert!(!text.contains("leak report"), "{text}");
+    }
+}
+
+#[test]
+fn a_leak_report_joins_only_a_cause_that_is_open() {
+    for (failure, is_open) in [(FULL_HEAP, true), ("java.lang.OutOfMemoryError: Metaspace\n", false)] {
+        let log = format!(
+            "{ENTRY} WARN Connection leak detection triggered (app.Pool)\n{ENTRY} ERROR Failed (app.Main)\n{failure}"
+        );
+        let finding = &Diagnosis::of(&bundle(log.as_bytes()), &[]).findings[0];
+        assert_eq!(finding.cause.en.contains("leak report"), is_open, "{finding:?}");
+        assert!(finding.evidence.iter().any(|proof| proof.says.en.contains("leak report")), "{finding:?}");
+    }
 }
