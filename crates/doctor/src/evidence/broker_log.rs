@@ -332,15 +332,20 @@ fn between(text: &str, start: &str, end: &str) -> Option<String> {
 }
 
 /// Extracts the thread name from a line such as `[data-plane-kafka-network-thread-...] ERROR ...`: a bracket before the
-/// level that holds no date, no level and no value of the logging context.
+/// level. A value of the logging context has the same place, so only the usual forms of a thread's name are accepted.
 fn bracketed_thread(text: &str) -> Option<String> {
+    let is_word = pattern!(r"^[\w.#()-]+(?:[:/=][\w.#()/-]+)*(?: \| [\w.-]+)?$");
+    let is_usual = pattern!(
+        r"^main$|(?i:thread|worker|executor|scheduler|eventloop)\w*(?:[-#]| \||$)|-exec-\d|#\d+-\d+-C-\d|DistributedHerder",
+        r"|^(?:kafka|debezium|remote-log|reactor)-|^qtp\d",
+    );
     let (level_at, _) = level(text)?;
     text.get(..level_at)?
         .split('[')
         .filter_map(|part| part.split_once(']'))
         .map(|(inside, _)| inside.trim())
-        .filter(|inside| !pattern!(r#"[{"]|@\w+\.|^\w+[=:]"#).is_match(inside))
-        .find(|inside| inside.len() > 1 && date_ms(inside).is_none() && level(inside).is_none())
+        .filter(|inside| is_word.is_match(inside) && !pattern!(r"^\w+[=:]").is_match(inside))
+        .find(|inside| is_usual.is_match(inside) || ThreadRole::of_name(inside) != ThreadRole::Other)
         .map(|name| name.chars().take(256).collect())
 }
 

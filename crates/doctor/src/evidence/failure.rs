@@ -218,16 +218,25 @@ impl PendingFailure {
         })
     }
 
-    /// The error's own message. A log entry may continue after it, and quote a record.
+    /// The error's class, and the phrase and figures of the JVM or Netty. Any other text may quote a record, and becomes `…`.
     pub(super) fn own_message(&self) -> String {
-        let known = pattern!(
-            r"heap space(?:: failed reallocation of scalar replaced objects)?|limit exceeded|VM limit|Metaspace|class space",
-            r"|(?:buffer|direct) memory(?: \((?:allocated|used|limit|max|[\d\s:=,.])+\)?)?|Map failed",
-            r"|native thread(?:: possibly out of memory or process/resource limits reached)?|\(errno=\d+\)",
+        let phrase = pattern!(
+            r"(?i)Java heap space(?:: failed reallocation of scalar replaced objects)?|GC overhead limit(?: exceeded)?",
+            r"|Requested array size(?: exceeds VM limit)?|Required array (?:length|size)(?: \d+ \+ \d+ is)? too large",
+            r"|(?:(?:Cannot reserve|failed to allocate) \d[\d\s,._']*(?:[KMG]i?B|bytes|byte\(s\)) of )?direct (?:buffer )?memory",
+            r"(?: \((?:allocated|used|limit|max|[\d\s:=,.])+\)?)?|(?:Cannot reserve|Unable to allocate) \d[\d\s,._']*bytes",
+            r"|Metaspace|Compressed class space|Map failed|thrown from the Uncaught(?:ExceptionHandler)?",
+            r"|unable to create (?:new )?native thread(?:: possibly out of memory or process/resource limits reached)?",
+            r"|os::commit_memory(?:\([\da-fx, ]+\)(?: failed; error='[a-z ]+' \((?:DOS error/)?errno=\d+\))?)?",
+            r"|Native memory allocation \(\w+\) failed to (?:map|allocate|protect)(?: \d+ bytes)?",
+            r"|Could not reserve enough space for (?:\d+KB )?object heap|pthread_create failed \(E[A-Z]+\)",
+            r"|Cannot create (?:worker GC|GC|VM) thread",
         );
-        let end = known.find(&self.message).map(|known| known.end());
-        let quoted = self.message.find(['{', '"', '<', '[']);
-        excerpt(&self.message[..end.into_iter().chain(quoted).min().unwrap_or(self.message.len())])
+        let class =
+            pattern!(r"^(?:(?:java\.lang\.)?OutOf\w+Error|IOException|Resource Exhausted event)[:\s]*");
+        let (class, rest) = self.message.split_at(class.find(&self.message).map_or(0, |class| class.end()));
+        let other = if rest.is_empty() { "" } else { "…" };
+        excerpt(&[class, phrase.find(rest).map_or(other, |phrase| phrase.as_str())].concat())
     }
 
     pub(super) fn finish(mut self, kind: MemoryKind) -> OutOfMemory {

@@ -87,8 +87,8 @@ impl Warnings {
 /// The class that logged an entry, from its level on. A layout puts it before the message, or after it in parentheses.
 fn logger(entry: &str) -> Option<String> {
     let logger = pattern!(
-        r"^[A-Z]+(?:[\s\d|:\]-]|\[[^\]]*\])*((?:[a-z][a-z\d]*\.)+[A-Z][\w$]*)\s*[-:|]",
-        r"| \(((?:[a-z][a-z\d]*\.)+[A-Z][\w$]*)(?::\d+)?\)$",
+        r"^[A-Z]+(?:[\s\d|:\]-]|\[[^\]]*\])*((?:[a-z][a-z\d]*\.)+[A-Z][A-Z\d]*[a-z][\w$]*)\s*[-:|]",
+        r"| \(((?:[a-z][a-z\d]*\.)+[A-Z][A-Z\d]*[a-z][\w$]*)(?::\d+)?\)$",
     );
     groups::<2>(logger, entry).map(|names| excerpt(&names.concat()))
 }

@@ -11,11 +11,14 @@ pub(super) fn find(facts: &Facts<'_>, details: &Details) -> Option<Finding> {
         .iter()
         .filter(|error| !(has_known && error.value.trim_end_matches(':').ends_with("Error")))
         .collect();
-    let message = &errors.first()?.value;
+    let (message, line) = errors.first().map(|first| (&first.value, first.line))?;
     Some(Finding {
         id: "unknown-out-of-memory",
         severity: Severity::Critical,
-        title: text!("OutOfMemoryError of unknown kind: {message}", "类型未知的 OutOfMemoryError：{message}"),
+        title: text!(
+            "OutOfMemoryError of unknown kind: {message} (line {line})",
+            "类型未知的 OutOfMemoryError：{message}（第 {line} 行）"
+        ),
         cause: text!(
             "Neither the message nor the stack says which memory ran out.",
             "报错信息和堆栈都没有说明耗尽的是哪种内存。"

@@ -14,6 +14,7 @@ use super::tree::{ROOT, Tree};
 use crate::heap::text::printable;
 use crate::heap::{Books, Handles, Heap, Held, Holder};
 use crate::hprof::Origin;
+use crate::pattern::pattern;
 use crate::secrets::readable_name;
 
 /// The field with the temporary buffers of a scattering read or a gathering write.
@@ -196,7 +197,7 @@ fn path(graph: &Graph<'_>, tree: &Tree<'_>, object: u32, thread: Option<&str>) -
     (labels.iter().rev().map(step).collect(), labels.last().is_some_and(|(root, _)| *root != ORPHANS))
 }
 
-/// A mapping has no name, but its holder often has a `File`, a `Path`, or a string called `file` or `path`.
+/// A mapping has no name, but its holder often has a `File`, a `Path`, or an absolute path in a string called `file` or `path`.
 fn file_name(origin: &Origin, graph: &Graph<'_>, holder: u32) -> io::Result<Option<String>> {
     if holder == ROOT || graph.layout(holder).is_array {
         return Ok(None);
@@ -209,7 +210,8 @@ fn file_name(origin: &Origin, graph: &Graph<'_>, holder: u32) -> io::Result<Opti
         Some((.., bytes)) => Some(printable(&String::from_utf8_lossy(&bytes))),
         None => {
             let string = path.or_else(|| graph.field(holder, "file")).or_else(|| graph.field(holder, "path"));
-            graph.texts(origin, string.as_slice(), MAX_FILE_NAME_BYTES)?.pop().flatten()
+            let text = graph.texts(origin, string.as_slice(), MAX_FILE_NAME_BYTES)?.pop().flatten();
+            text.filter(|text| path.is_some() || pattern!(r"^(?:/|[A-Za-z]:\\)").is_match(text))
         }
     };
     Ok(name.and_then(|name| readable_name(&name)))

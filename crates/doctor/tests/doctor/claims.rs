@@ -96,3 +96,31 @@ fn a_leak_report_joins_only_a_cause_that_is_open() {
         assert!(finding.evidence.iter().any(|proof| proof.says.en.contains("leak report")), "{finding:?}");
     }
 }
+
+#[test]
+fn only_the_jvms_words_and_usual_names_are_quoted() {
+    let error = "java.lang.OutOfMemoryError";
+    for (log, quoted) in [
+        (
+            format!("{ENTRY} ERROR Bad ticket {error}: Bob CANARY (app.Desk)\n"),
+            "OutOfMemoryError: … (line 1)",
+        ),
+        (format!("{ENTRY} ERROR Failed (app.Desk)\n{error}: for CANARY\n"), "OutOfMemoryError: … (line 2)"),
+        (format!("{error}: CANARY: Map failed\n"), "OutOfMemoryError: Map failed"),
+        (
+            format!("{ENTRY} [CANARY@example] [customer CANARY] [CANARY] ERROR Failed\n{FULL_HEAP}"),
+            "thread unknown",
+        ),
+        (
+            format!("{ENTRY} [CANARY] [pool-1-thread-2] ERROR Failed\n{FULL_HEAP}"),
+            "failed in pool-1-thread-2",
+        ),
+        (
+            format!("{ENTRY} WARN Rejected (bob.smith.CANARY5)\n").repeat(200) + FULL_HEAP,
+            "a warning, 200 times",
+        ),
+    ] {
+        let text = report(&log);
+        assert!(text.contains(quoted) && !text.contains("CANARY"), "{text}");
+    }
+}

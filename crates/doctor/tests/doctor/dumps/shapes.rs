@@ -11,7 +11,7 @@ use weir_doctor::heap::{Heap, Held, Options};
 use weir_doctor::hprof::Origin;
 
 use super::writer::{
-    CACHED, FILE, GARBAGE, IN_FLIGHT, LEAKED, MAPPED, Shape, Value as V, Writer, broker, gzip,
+    Broker, CACHED, FILE, GARBAGE, IN_FLIGHT, LEAKED, MAPPED, Shape, Value as V, Writer, broker, gzip,
 };
 
 fn read(bytes: Vec<u8>) -> (Heap, Account) {
@@ -407,4 +407,17 @@ fn write_the_corpus() {
     write(broker(4).finish(Shape { id_bytes: 4, segment: Some(3), roots_first: false, classes_last: true }));
     let cut = broker(8).finish(Shape::JDK_17);
     write(cut[..cut.len() * 2 / 3].to_vec());
+}
+
+#[test]
+fn a_mappings_string_is_its_file_name_only_if_it_is_an_absolute_path() {
+    for (text, name) in [(FILE, Some(FILE)), ("the contract of Bob", None)] {
+        let mut broker = Broker::new(8);
+        let map = broker.map(MAPPED);
+        let (file, index) = (broker.w.text(text), broker.w.new_id());
+        broker.w.instance(index, "kafka/Index", &[V::Int(1), V::Ref(map), V::Ref(file)]);
+        broker.w.sticky(index);
+        let (heap, _) = read(broker.finish().finish(Shape::JDK_17));
+        assert_eq!(heap.allocations[0].file.as_deref(), name);
+    }
 }
