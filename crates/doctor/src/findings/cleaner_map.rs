@@ -101,7 +101,6 @@ pub(super) fn find(model: &Model<'_>) -> Vec<Finding> {
             )
             .sets(SIZE, small)
             .moves(HEAP, To::Higher)
-            .frees(size.checked_sub(small).filter(|_| !facts.assumes(SIZE)))
             .caution(text!("a smaller buffer cleans fewer keys per pass", "映射越小，每轮能清理的键越少")),
         ],
     }]
@@ -118,7 +117,7 @@ mod tests {
         let found = one("cleaner-map", &[log, "-XX:MaxHeapSize=134217728\n"]).unwrap();
         assert_eq!((found.remedies[0].frees_bytes, found.evidence.len()), (None, 2));
         let found = one("cleaner-map", &[log, "log.dirs=/data\nlisteners=PLAINTEXT://:9092\n"]).unwrap();
-        assert_eq!(found.remedies[0].frees_bytes, Some(134_217_728 - (16 << 20)));
+        assert_eq!(found.remedies[0].frees_bytes, None);
         assert!(one("cleaner-map", &["java.lang.OutOfMemoryError: Java heap space\n"]).is_none());
     }
 }

@@ -124,3 +124,14 @@ fn only_the_jvms_words_and_usual_names_are_quoted() {
         assert!(text.contains(quoted) && !text.contains("CANARY"), "{text}");
     }
 }
+
+#[test]
+fn a_buffer_that_was_never_allocated_frees_nothing() {
+    let text = report(&format!(
+        "{FULL_HEAP}\tat kafka.log.SkimpyOffsetMap.<init>(S.java:1)\n\nlog.dirs=/data\nlog.cleaner.dedupe.buffer.size=536870912\n"
+    ));
+    assert!(
+        text.contains("set log.cleaner.dedupe.buffer.size=16777216") && !text.contains("frees"),
+        "{text}"
+    );
+}
