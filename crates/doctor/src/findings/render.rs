@@ -26,7 +26,10 @@ pub fn evidence_text(evidence: &Evidence, layout: Layout) -> String {
         if kinds.is_empty() && file.lines == 0 && file.problems.is_empty() {
             kinds.push(text!("empty", "空文件"));
         } else if kinds.is_empty() {
-            kinds.push(text!("format not recognized", "类型无法识别"));
+            kinds.push(text!(
+                "format not recognized; if it is text, convert it to UTF-8",
+                "类型无法识别；若是文本，请转换为 UTF-8"
+            ));
         } else if file.lines > 0 && !file.kinds.contains(&FileKind::HeapDump) {
             let (count, lines) = (exact(file.lines), if file.lines == 1 { "line" } else { "lines" });
             kinds.push(text!("{count} {lines}", "{count} 行"));

@@ -1,6 +1,7 @@
 //! A fix claims only what it does, and a report quotes nothing that may be a record or a password.
 
 use weir_doctor::diagnosis::Diagnosis;
+use weir_doctor::findings::evidence_text;
 use weir_doctor::terminal::Layout;
 
 use super::{bundle, report};
@@ -134,4 +135,12 @@ fn a_buffer_that_was_never_allocated_frees_nothing() {
         text.contains("set log.cleaner.dedupe.buffer.size=16777216") && !text.contains("frees"),
         "{text}"
     );
+}
+
+#[test]
+fn text_in_an_unknown_encoding_gets_the_advice_to_convert_it() {
+    let text: Vec<_> =
+        "num.io.threads=8\r\nlog.dirs=/data\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let files = evidence_text(bundle(&text).evidence(), Layout::default());
+    assert!(files.contains("convert it to UTF-8"), "{files}");
 }

@@ -262,7 +262,12 @@ pub(super) fn files(evidence: &Evidence, id: &str, title: &Text, lang: Language)
 
 fn file(file: &FileNote, lang: Language) -> Html {
     let mut kinds: Vec<_> = file.kinds.iter().map(|kind| kind.label()).collect();
-    kinds.extend(kinds.is_empty().then(|| text!("format not recognized", "不是可识别的类型")));
+    kinds.extend(kinds.is_empty().then(|| {
+        text!(
+            "format not recognized; if it is text, convert it to UTF-8",
+            "不是可识别的类型；若是文本，请转换为 UTF-8"
+        )
+    }));
     let line = |line| text!("line {line}: ", "第 {line} 行：");
     html! {
         tr {
