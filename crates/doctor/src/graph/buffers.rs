@@ -67,6 +67,7 @@ impl Buffers {
     ) -> io::Result<()> {
         tree.below.fill(0);
         let mut owners = HashMap::<u32, Arc<str>>::new();
+        let mut unnamed = HashMap::new();
         let mut largest = BTreeMap::<(Arc<str>, Books), (u64, usize, u32)>::new();
         for handles in self.of_allocations.chunk_by(|one, other| one.0 == other.0) {
             let (index, allocation) = (handles[0].0, &mut heap.allocations[handles[0].0]);
@@ -89,6 +90,9 @@ impl Buffers {
             };
             if allocation.books == Books::Mapped {
                 allocation.file = file_name(origin, graph, tree.parent[object as usize])?;
+                if allocation.file.is_none() && allocation.views > 0 {
+                    unnamed.extend(handles.iter().map(|(_, object)| (*object, index)));
+                }
             } else if let Some(held) = self.in_flight(graph, tree, object, handles.len() == 1) {
                 allocation.held = held;
                 continue;
@@ -104,6 +108,7 @@ impl Buffers {
             *best = (allocation.bytes, index, object).max(*best);
             allocation.held = Held::Objects(Holder { owner, thread, complete: true, path: Vec::new() });
         }
+        name_by_referrers(origin, graph, tree, &unnamed, heap)?;
         let mut largest: Vec<_> = largest.into_values().collect();
         largest.sort_unstable_by_key(|best| Reverse(*best));
         for (_, index, object) in largest.into_iter().take(MAX_PATHS) {
@@ -195,6 +200,30 @@ fn path(graph: &Graph<'_>, tree: &Tree<'_>, object: u32, thread: Option<&str>) -
         _ => graph.classes.step(label),
     };
     (labels.iter().rev().map(step).collect(), labels.last().is_some_and(|(root, _)| *root != ORPHANS))
+}
+
+/// Names the mappings whose shortest path leads through a view, and so misses the object that has their file.
+/// `unnamed` has the allocation of each of their buffers and views.
+fn name_by_referrers(
+    origin: &Origin,
+    graph: &Graph<'_>,
+    tree: &Tree<'_>,
+    unnamed: &HashMap<u32, usize>,
+    heap: &mut Heap,
+) -> io::Result<()> {
+    if unnamed.is_empty() {
+        return Ok(());
+    }
+    let may_have_file = |object: &u32| !graph.layout(*object).is_array && !graph.layout(*object).is_container;
+    for holder in tree.objects().filter(may_have_file) {
+        for index in graph.references(holder).iter().filter_map(|object| unnamed.get(object)) {
+            let file = &mut heap.allocations[*index].file;
+            if file.is_none() {
+                *file = file_name(origin, graph, holder)?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// A mapping has no name, but its holder often has a `File`, a `Path`, or an absolute path in a string called `file` or `path`.

@@ -421,3 +421,19 @@ fn a_mappings_string_is_its_file_name_only_if_it_is_an_absolute_path() {
         assert_eq!(heap.allocations[0].file.as_deref(), name);
     }
 }
+
+#[test]
+fn a_mapping_keeps_its_name_if_a_view_is_nearer_to_a_root() {
+    use V::{Int, Long, Ref};
+    let mut broker = Broker::new(8);
+    let map = broker.map(MAPPED);
+    let w = &mut broker.w;
+    let (file, index, node, view) = (w.text(FILE), w.new_id(), w.new_id(), w.new_id());
+    w.instance(index, "kafka/Index", &[Int(1), Ref(map), Ref(file)]);
+    w.instance(node, "app/Node", &[Ref(index), Ref(0)]);
+    let fields = [Ref(0), Ref(map), Ref(0), Ref(0), Long(1), Int(100), Int(100), Int(0), Int(0)];
+    w.instance(view, "java/nio/DirectByteBuffer", &fields);
+    w.class("app/Main", "java/lang/Object", &[], &[("VIEW", Ref(view)), ("NODE", Ref(node))]);
+    let (heap, _) = read(broker.finish().finish(Shape::JDK_17));
+    assert_eq!(heap.allocations[0].file.as_deref(), Some(FILE));
+}
