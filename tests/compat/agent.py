@@ -16,7 +16,8 @@ COMMANDS = ("status PID", "attach PID window=64MiB,requests=1g", "attach PID win
             "detach PID", "attach PID", "attach PID window=1", "attach PID unknown=1", "status", "status 999999999", "--help",
             "attach PID memory=auto", "attach PID memory=64MB", "attach PID memory=64m,heap=8m", "attach PID memory=off", "attach PID memory=1m")
 # In this order, in an application that was started with memory=auto.
-APPLICATION_COMMANDS = ("attach PID memory=auto", "attach PID memory=8MiB", "status PID", "attach PID memory=off", "detach PID")
+APPLICATION_COMMANDS = ("attach PID memory=auto", "attach PID memory=8MiB", "status PID", "attach PID memory=off", "detach PID",
+                        "attach PID memory=auto,hold=5m", "status PID")
 
 
 def row_facts(line, prefix="agent"):

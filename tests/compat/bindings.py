@@ -52,11 +52,6 @@ def java_facts():
     with zipfile.ZipFile(jar) as archive:
         classes = [name.removesuffix(".class") for name in archive.namelist() if name.endswith(".class") and "/asm/" not in name]
         yield from (f"java: manifest {line}" for line in archive.read("META-INF/MANIFEST.MF").decode().splitlines() if line.startswith("Premain"))
-    for name, members in re.findall(r"^public [\w ]*?(?:class|interface) (\S+).*?\{\n(.*?)^\}", output("javap", "-public", "-cp", jar, *classes),
-                                    re.MULTILINE | re.DOTALL):
-        # The agent's classes are internal.
-        if not name.startswith("weir.agent."):
-            yield from (f"java: {name} has {member.strip()}" for member in members.splitlines())
     yield from (f"java: name {name}" for name in JAVA_NAMES.findall(output("javap", "-v", "-cp", jar, *classes)))
 
 

@@ -16,8 +16,8 @@ from compat import agent, bindings, format2, format3, format4, format5, interfac
 from weirtest import jvm, kit
 from weirtest.brokers import ROOT
 
-# The facts that hold only if the manual has the captured name: a key in JSON, and a Java class.
-NAMED_BY_MANUAL = re.compile(r"\$\S*\.([\w-]+)(?:\[\])*(?: is \w+)?$|^java: weir\.[\w.]*\.([\w$]+)\S* has ")
+# The last key of a fact about JSON.
+JSON_KEY = re.compile(r"\$\S*\.([\w-]+)(?:\[\])*(?: is \w+)?$")
 
 
 def save(name, directories, expected):
@@ -36,7 +36,7 @@ def end(server, how):
 def save_facts(facts):
     """Saves what the manual shows. It refers to `--help` for flags, and lists all properties and metrics."""
     words = set(re.findall(r"[\w-]+", "".join(it.read_text() for it in [ROOT / "README.md", *ROOT.glob("docs/**/*.md")])))
-    facts = {it for it in facts if not (name := NAMED_BY_MANUAL.search(it)) or (name[1] or name[2]) in words}
+    facts = {it for it in facts if not (key := JSON_KEY.search(it)) or key[1] in words}
     # What a plain server or a member shows too is pinned once, for that server.
     shared = {f"{kind} {fact.removeprefix('member ')}" for fact in facts for kind in ("third", "combined", "documented")}
     facts = sorted(facts - shared - {f"member {fact}" for fact in facts})

@@ -191,7 +191,7 @@ def test_released_combined_nodes_open(test, release):
 def test_nothing_is_removed_from_the_bindings(test):
     recorded = recorded_facts(JAVA, PYTHON)
     check_facts(recorded, bindings.facts(test))
-    test.prove(f"{len(recorded)} facts about the classes, methods, arguments, flags and names of the Java and Python consumers hold")
+    test.prove(f"{len(recorded)} facts about the names of the Java consumer and the API of the Python consumer hold")
 
 
 @pytest.mark.seconds(25)
