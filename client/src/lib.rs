@@ -1,6 +1,6 @@
 //! An async Kafka client with a hard memory bound, for Apache Kafka 2.1 or newer and for weir. It runs on Tokio.
 
-#![warn(missing_docs)]
+#![warn(missing_docs, rustdoc::private_intra_doc_links)]
 
 mod admin;
 mod cluster;

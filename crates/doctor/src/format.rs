@@ -29,7 +29,7 @@ pub fn human(value: u64) -> String {
     size_with_decimals(value, 2)
 }
 
-/// Formats a size like [`size`], with the given number of decimal places.
+/// Formats a size in its largest binary unit, with the given number of decimal places.
 pub fn size_with_decimals(value: u64, decimals: usize) -> String {
     const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
     if value < 1 << 10 {

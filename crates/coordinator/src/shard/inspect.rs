@@ -216,7 +216,7 @@ impl Shard {
         Ok(OffsetsView { group: self.groups.get(group_id).map(|group| &**group) })
     }
 
-    /// Like [`Shard::list_groups`], but visits the groups one by one without building a list.
+    /// Visits the classic groups whose state and type match `filter`, one by one.
     pub fn visit_groups(
         &self,
         filter: &GroupFilter,

@@ -23,7 +23,7 @@ impl PendingDelete {
 }
 
 impl LogManager {
-    /// Deletes a partition. Its directory is renamed at once, and removed by [`Self::run_deletes`] after `file.delete.delay.ms` on the
+    /// Deletes a partition. Its directory is renamed at once, and removed by [`Self::run_deletes_in`] after `file.delete.delay.ms` on the
     /// monotonic clock. That function also retries a failed rename. After a crash, the next startup continues the removal.
     ///
     /// # Errors
@@ -166,7 +166,7 @@ impl LogManager {
         Ok(target)
     }
 
-    /// The part of [`Self::run_deletes`] that renames the directories which [`Self::delete`] could not rename.
+    /// Renames the directories that [`Self::delete`] could not rename.
     pub fn retry_failed_renames(&self, now: Instant) {
         let due: Vec<_> = (self.deletes.lock().iter().filter(|delete| delete.due <= now))
             .filter_map(|delete| Some((delete.named.as_ref()?.1.clone(), delete.path.clone())))
@@ -184,7 +184,8 @@ impl LogManager {
         self.deletes.lock().iter().any(|delete| delete.due <= now && delete.awaits_removal_from(dir))
     }
 
-    /// The part of [`Self::run_deletes`] that removes files, for one log directory. It waits for no other directory.
+    /// Removes the directories of deleted partitions in `dir` whose delay has passed, or whose disk is nearly full. It waits for no other
+    /// directory, and the next call tries a failed removal again.
     pub fn run_deletes_in(&self, dir: &Arc<LogDir>, now: Instant) {
         if dir.is_hung() {
             return;

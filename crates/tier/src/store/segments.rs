@@ -36,7 +36,7 @@ impl Store {
     }
 
     /// Copies a segment of the partition directory `dir`, and returns its custom metadata. `slot` is as for
-    /// [`Store::upload_in`].
+    /// [`Store::upload`].
     pub async fn copy_segment(
         &self,
         slot: Option<&UploadSlot>,
