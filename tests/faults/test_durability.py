@@ -1,85 +1,43 @@
-"""Answers after the sync (log.flush.interval.messages=1), group commit, and a sync that fails. The sync itself is made
-slow or made to fail by a small library loaded into the process, which does what a file says."""
+"""When responses wait for a sync, how syncs are shared, and a sync that fails."""
 
 import select
 import time
 
-from weirtest import wire
+import pytest
+
+from weirtest import brokers, wire
 from weirtest.kit import check, equal, wait_until
+from weirtest.syncs import FAIL, HOLD, Syncs
 from weirtest.weir import SLOW_DISK, Weir, admin, preloaded, read_all, topic_of
 
-SOURCE = r"""
-#define _GNU_SOURCE
-#include <dlfcn.h>
-#include <errno.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <unistd.h>
-
-/* SYNC_CONTROL names a file: empty or missing, or milliseconds to wait, or -1 to fail, or -2 to wait until it changes. */
-static int control(void) {
-    const char *path = getenv("SYNC_CONTROL");
-    FILE *file = path ? fopen(path, "r") : NULL;
-    int value = 0;
-    if (file) {
-        if (fscanf(file, "%d", &value) != 1) value = 0;
-        fclose(file);
-    }
-    if (value > 0) usleep(value * 1000);
-    return value;
-}
-
-static int sync_with(const char *name, int fd) {
-    int value;
-    while ((value = control()) == -2) usleep(1000);
-    if (value < 0) { errno = EIO; return -1; }
-    int (*real)(int) = (int (*)(int))dlsym(RTLD_NEXT, name);
-    return real(fd);
-}
-
-int fdatasync(int fd) { return sync_with("fdatasync", fd); }
-int fsync(int fd) { return sync_with("fsync", fd); }
-"""
+EACH_BATCH = {"log.flush.interval.messages": "1"}
+FLUSHES = "kafka_log_logflushstats_logflushrateandtimems_count"
 
 
-HOLD = -2
+def produce(client, topic, indexes, acks=-1):
+    partitions = [{"index": index, "records": wire.batch([b"x"])} for index in indexes]
+    client.send("Produce", transactional_id=None, acks=acks, timeout_ms=120_000, topics=[{"name": topic, "partitions": partitions}])
 
 
-class Syncs:
-    def __init__(self, test):
-        self.file = test.scratch / "control"
-        self.prefix = preloaded(test, SOURCE, SYNC_CONTROL=self.file)
-        self.set(0)
-
-    def set(self, value):
-        new = self.file.with_suffix(".new")
-        new.write_text(str(value))
-        new.rename(self.file)
-
-    def server(self, test, **overrides):
-        return Weir(test, overrides=overrides, prefix=self.prefix)
-
-
-def test_log_flush_interval_messages_1(test):
+@pytest.mark.parametrize("settings, acks", [({}, -1), (EACH_BATCH, -1), (EACH_BATCH, 1)], ids=["default", "each-batch", "each-batch-acks-1"])
+def test_responses_wait_for_a_shared_sync(test, settings, acks):
     syncs = Syncs(test)
-    server = syncs.server(test, **{"log.flush.interval.messages": "1"})
+    server = syncs.server(test, **settings)
     topic = topic_of(test, server)
-    producers, each, delay_ms = 16, 6, 400
-    counted = "kafka_log_logflushstats_logflushrateandtimems_count"
-    before, bases, clients = server.metric(counted), [], [server.wire() for _ in range(producers)]
+    producers, each, delay_ms = 16, 3, 200
+    before, bases, clients = server.metric(FLUSHES), [], [server.wire() for _ in range(producers)]
     for _ in range(each):
         # The first sync is held until all batches are appended, so at most one more covers the rest.
         syncs.set(HOLD)
         for client in clients:
-            client.send("Produce", transactional_id=None, acks=-1, timeout_ms=120_000,
-                        topics=[{"name": topic, "partitions": [{"index": 0, "records": wire.batch([b"x"])}]}])
+            produce(client, topic, [0], acks)
         wait_until(lambda: len(wire.batches(server.segments(topic)[0].read_bytes())) == len(bases) + producers, "all batches are appended")
         equal(select.select([client.socket for client in clients], [], [], delay_ms / 1000)[0], [], "responses before the sync")
         equal(server.wire().offsets([(topic, 0)], -1)[topic, 0], len(bases), "the high watermark before the sync")
         syncs.set(0)
         bases += [client.receive("Produce")["topics"][0]["partitions"][0]["base_offset"] for client in clients]
     equal(sorted(bases), list(range(producers * each)), "offsets")
-    flushes = server.metric(counted) - before
+    flushes = server.metric(FLUSHES) - before
     check(0 < flushes <= 2 * each, f"{flushes:.0f} syncs for {producers * each} answers")
     check(server.metric("weir_storage_flushes_joined_total") > 0, "no flush was served by another's sync")
     quantiles = {k: float(v) for k, v in server.metrics().items() if k.startswith("kafka_log_logflushstats") and 'quantile="0.99"' in k}
@@ -90,9 +48,50 @@ def test_log_flush_interval_messages_1(test):
                f"sync is held for {delay_ms} ms")
 
 
-def test_default_flush_policy(test):
+def test_one_connection_reads_on_while_its_batches_await_their_syncs(test):
     syncs = Syncs(test)
     server = syncs.server(test)
+    topic, client, count = test.name("t"), server.wire(), 16
+    equal(client.create_topic(topic, count), 0, "the topic's creation")
+    syncs.set(HOLD)
+    before = server.metric(FLUSHES)
+    for _ in range(count):
+        produce(client, topic, range(count))
+    wait_until(lambda: len(wire.batches(server.segments(topic, count - 1)[0].read_bytes())) == count, "all requests are appended")
+    syncs.set(0)
+    for offset in range(count):
+        responses = client.receive("Produce", later=count - 1 - offset)["topics"][0]["partitions"]
+        equal([(it["error"], it["base_offset"]) for it in responses], [(0, offset)] * count, "the responses, in order")
+    check((flushes := server.metric(FLUSHES) - before) <= 2 * count, f"{flushes} syncs")
+    test.prove(f"{count} pipelined requests for {count} partitions need {flushes:.0f} syncs")
+
+
+def test_acks_1_does_not_wait_but_consumers_and_commits_do(test):
+    syncs = Syncs(test)
+    server = syncs.server(test)
+    topic, client, committers = topic_of(test, server), server.wire(), [server.wire() for _ in range(16)]
+    server.said_soon("durability: a write with acks=all survives")
+    wait_until(lambda: client.find_coordinator("group") == 0 and client.commit("group", topic, 0, 0) == 0, "a commit")
+    offsets = next(it for it in server.data.glob("__consumer_offsets-*/*.log") if it.stat().st_size)
+    syncs.set(HOLD)
+    produce(client, topic, [0], acks=1)
+    equal(client.receive("Produce")["topics"][0]["partitions"][0]["error"], 0, "the response to acks=1")
+    for committer in committers:
+        committer.send("OffsetCommit", group="group", generation=-1, member="",
+                       topics=[{"name": topic, "partitions": [{"index": 0, "offset": 1, "leader_epoch": -1, "metadata": ""}]}])
+    wait_until(lambda: len(wire.batches(offsets.read_bytes())) == 1 + len(committers), "all commits are appended during one sync")
+    equal(select.select([it.socket for it in committers], [], [], 0.2)[0], [], "responses before the sync")
+    equal((client.offsets([(topic, 0)], -1)[topic, 0], client.committed("group", topic, 0)), (0, (0, 0)), "what clients see before the sync")
+    syncs.set(0)
+    equal({it.receive("OffsetCommit")["topics"][0]["partitions"][0]["error"] for it in committers}, {0}, "the commits' errors")
+    wait_until(lambda: client.offsets([(topic, 0)], -1)[topic, 0] == 1, "the record is visible")
+    test.prove("no client sees a record or an offset that is not synced")
+
+
+def test_syncs_switched_off(test):
+    syncs = Syncs(test)
+    server = syncs.server(test, **brokers.NO_SYNCS)
+    server.said_soon("durability: as in Kafka")
     topic = topic_of(test, server)
     syncs.set(100_000)
     one = server.wire()
@@ -110,7 +109,7 @@ def test_retention_during_a_slow_sync(test):
     settings = {"log.retention.check.interval.ms": "100", "log.initial.task.delay.ms": "0", "scrub.bytes.per.second": "0"}
     server = Weir(test, overrides=settings, prefix=preloaded(test, SLOW_DISK, HOLD=hold, HELD=held))
     segment = {"segment.bytes": 1 << 20, "retention.ms": -1}
-    slow = topic_of(test, server, name="t", **segment)
+    slow = topic_of(test, server, name="t", **segment, **{"flush.messages": 2**63 - 1})
     capped = topic_of(test, server, "capped", **segment, **{"retention.bytes": 1})
     one, batch = server.wire(), wire.batch([bytes(600_000)])
     hold.touch()
@@ -124,17 +123,18 @@ def test_retention_during_a_slow_sync(test):
     test.prove("retention deletes segments while the sync of another partition does not return")
 
 
-def test_failed_sync(test):
+@pytest.mark.parametrize("settings", [{}, EACH_BATCH], ids=["default", "each-batch"])
+def test_failed_sync(test, settings):
     test.expect_errors("Input/output error")
     syncs = Syncs(test)
-    server = syncs.server(test, **{"log.flush.interval.messages": "1"})
+    server = syncs.server(test, **settings)
     topic = topic_of(test, server)
     one = server.wire()
     producer, epoch = one.new_producer()
     equal(one.produce(topic, 0, wire.batch([b"a"], producer=(producer, epoch, 0))), (0, 0), "before")
     wait_until(lambda: one.find_coordinator("group") == 0, "a coordinator")
     wait_until(lambda: one.commit("group", topic, 0, 7) == 0, "a commit before")
-    syncs.set(-1)
+    syncs.set(FAIL)
     again = wire.batch([b"b"], producer=(producer, epoch, 1))
     for _ in range(3):
         equal(one.produce(topic, 0, again)[0], wire.STORAGE, "error of an append that cannot be synced")

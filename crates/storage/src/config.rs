@@ -22,8 +22,9 @@ pub struct LogConfig {
     pub delete: bool,
     /// `cleanup.policy` contains `compact`: offsets may have gaps.
     pub compact: bool,
-    /// `flush.messages`: a flush is required after this many records.
-    pub flush_messages: i64,
+    /// `flush.messages`: a flush is required after this many records. If it is unset, the high watermark waits for a flush
+    /// while the log is its partition's only copy.
+    pub flush_messages: Option<i64>,
     /// `flush.ms`: a flush is due this long after the last one.
     pub flush_ms: i64,
     /// `file.delete.delay.ms`: how long the directory of a deleted partition stays on disk.
@@ -42,7 +43,7 @@ impl Default for LogConfig {
             retention_ms: 7 * 24 * 60 * 60 * 1000,
             delete: true,
             compact: false,
-            flush_messages: i64::MAX,
+            flush_messages: Some(i64::MAX),
             flush_ms: i64::MAX,
             file_delete_delay_ms: 60_000,
         }

@@ -72,11 +72,12 @@ fn plan_server(arguments: &Arguments) -> Result<ExitCode, String> {
     weir_broker::check_remote_store(&loaded.config).map_err(|error| error.to_string())?;
     let layout = plan_at_startup(&loaded.config, arguments.container_limit)?;
     print(&match arguments.format.as_str() {
-        "json" => format!("{:#}\n", json(&layout)),
+        "json" => format!("{:#}\n", json(&layout, &loaded.config)),
         _ => format!(
-            "{}\n{}\n{}",
+            "{}\n{}\nDurability: {}.\n\n{}",
             layout.plan,
             concurrency_table(&layout),
+            weir_broker::durability(&loaded.config),
             container_advice(&layout, arguments.container_limit)
         ),
     })?;
@@ -84,7 +85,10 @@ fn plan_server(arguments: &Arguments) -> Result<ExitCode, String> {
 }
 
 #[cfg(feature = "broker")]
-fn json(layout: &weir_broker::plan::Layout) -> serde_json::Value {
+fn json(
+    layout: &weir_broker::plan::Layout,
+    config: &weir_metadata::properties::BrokerConfig,
+) -> serde_json::Value {
     let terms: Vec<_> = layout
         .plan
         .terms
@@ -118,6 +122,8 @@ fn json(layout: &weir_broker::plan::Layout) -> serde_json::Value {
         "pause_bytes": layout.pause_bytes(),
         "pause_connection_bytes": layout.pause_connection_bytes(),
         "recommended_container_bytes": recommended_bytes(layout),
+        "flush_messages": config.topic_defaults().flush_messages,
+        "durability": weir_broker::durability(config),
         "terms": terms,
         "children": children.collect::<Vec<_>>(),
         "uses": uses.collect::<Vec<_>>(),

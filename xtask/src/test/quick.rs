@@ -44,6 +44,7 @@ pub(super) const SLOW_RUST_TESTS: &[&str] = &[
     "protocol/memory records::no_batch_holds_more_than_was_announced",
     "protocol/weir_protocol records::tests::runs::no_flipped_bit_hides_in_a_run",
     "replication/weir_replication simulation::tests::a_follower_that_acknowledges_unsynced_records_is_caught",
+    "replication/weir_replication simulation::tests::at_default_settings_any_one_broker_may_lose_its_power",
     "replication/weir_replication simulation::tests::nothing_acknowledged_is_lost_and_replicas_converge",
     "storage/memory memory_stays_within_the_leases_and_fixed_windows",
     "storage/storage cleaner::a_crash_at_any_step_of_a_pass_or_of_the_next_startup_loses_nothing",

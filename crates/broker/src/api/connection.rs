@@ -1,8 +1,8 @@
 //! One connection: frames in, responses out, in order.
 //!
 //! Method: one task reads a frame's size and header, streams a produce request through its handler, receives any
-//! other request whole under a lease, and sends the response before it looks at the next frame, as Kafka does. Only in a
-//! cluster, produce requests are read while earlier ones wait for replication (`acks`).
+//! other request whole under a lease, and sends the response before it looks at the next frame, as Kafka does. Only produce
+//! requests are read while earlier ones wait for replication or a sync (`acks`).
 //! Invariants: a handler's future is on the heap only while it runs, so an idle connection costs its task, its socket
 //! and nothing else; what waits for the peer beyond the plan's charge of a connection holds a lease.
 //!
@@ -194,7 +194,7 @@ impl Requests<'_> {
         }
     }
 
-    /// Only a Produce request may be read while earlier ones wait for replication.
+    /// Only a Produce request may be read while earlier ones wait for replication or a sync.
     async fn await_earlier_responses(&mut self, header: &Header) {
         if self.pipeline.is_busy() && (header.api.key != ApiKey::Produce || self.pipeline.is_late()) {
             self.pipeline.drain().await;
@@ -263,13 +263,9 @@ fn serve_produce(
         let mut began = Instant::now();
         // A request that has arrived in full never waits for the peer between its batches.
         let stream_bytes = if receiver.available().len() >= size { 0 } else { STREAM_BYTES };
-        let lease = match stream_bytes + if broker.role.is_member() { DELAYED_BYTES } else { 0 } {
-            0 => None,
-            bytes => Some(
-                broker.memory.budgets.streams.lease(bytes, Holder::new("produce", receiver.state.id)).await?,
-            ),
-        };
-        let (response, delayed) =
+        let holder = Holder::new("produce", receiver.state.id);
+        let lease = broker.memory.budgets.streams.lease(stream_bytes + DELAYED_BYTES, holder).await?;
+        let (response, mut delayed) =
             throttle.timed(Box::pin(stream(broker, receiver, context, size, lease))).await?;
         let response = throttle.charge(broker, (context.api, context.version), size, response);
         receiver.release_if_empty();
@@ -280,14 +276,12 @@ fn serve_produce(
             local_us: lap(&mut began).saturating_sub(queue_us),
             ..RequestTimes::default()
         };
-        match (response, delayed) {
-            (Some(response), Some(mut delayed))
-                if delayed.must_wait() || response.first_error.is_some() || pipeline.is_busy() =>
-            {
+        match response {
+            Some(response) if delayed.must_wait() || response.first_error.is_some() || pipeline.is_busy() => {
                 delayed.begin(broker, response, took);
                 pipeline.push(broker, receiver, delayed);
             }
-            (response, delayed) => {
+            response => {
                 drop(delayed);
                 throttle.timed(send_response(broker, receiver, ApiKey::Produce, response)).await?;
                 return Ok(Some(RequestTimes { send_us: lap(&mut began), ..took }));
@@ -298,24 +292,24 @@ fn serve_produce(
     }
 }
 
-/// Streams a Produce request, and leases the memory that it needs in addition to its batches. In a cluster, the delayed
-/// response keeps a part of that memory.
+/// Streams a Produce request. `lease` has the memory that it needs in addition to its batches, of which the delayed response
+/// keeps a part.
 async fn stream(
     broker: &Arc<Broker>,
     receiver: &mut Receiver,
     context: &RequestContext,
     size: usize,
-    mut lease: Option<Lease>,
-) -> Result<(Option<Response>, Option<Box<DelayedProduce>>), ConnectionError> {
-    let mut delayed = broker.role.member().and_then(|_| {
-        let whole = lease.take_if(|lease| lease.bytes() == DELAYED_BYTES);
-        let own = whole.or_else(|| lease.as_mut().map(|lease| lease.split(DELAYED_BYTES)))?;
-        Some(DelayedProduce::new(context.header(), own))
-    });
-    let _owes_progress = lease.is_some().then(|| receiver.state.holds(Holding::Stream));
+    lease: Lease,
+) -> Result<(Option<Response>, Box<DelayedProduce>), ConnectionError> {
+    let (own, rest) = match lease {
+        mut lease if lease.bytes() > DELAYED_BYTES => (lease.split(DELAYED_BYTES), Some(lease)),
+        whole => (whole, None),
+    };
+    let mut delayed = DelayedProduce::new(context.header(), own);
+    let _owes_progress = rest.is_some().then(|| receiver.state.holds(Holding::Stream));
     receiver.consume(FIXED_HEADER_BYTES);
     let frame = Frame::new(receiver, size - FIXED_HEADER_BYTES);
-    let response = k00_produce::stream(broker, context, frame, delayed.as_deref_mut()).await?;
+    let response = k00_produce::stream(broker, context, frame, &mut delayed).await?;
     Ok((response, delayed))
 }
 
@@ -466,7 +460,7 @@ mod tests {
     }
 
     fn size_of_stream<'a, F>(
-        _: impl Fn(&'a Arc<Broker>, &'a mut Receiver, &'a RequestContext, usize, Option<Lease>) -> F,
+        _: impl Fn(&'a Arc<Broker>, &'a mut Receiver, &'a RequestContext, usize, Lease) -> F,
     ) -> usize {
         size_of::<F>()
     }

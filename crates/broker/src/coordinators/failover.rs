@@ -231,7 +231,7 @@ mod tests {
             true,
             BrokerConfig::embedded().unwrap().config.topic_defaults(),
         );
-        topic.put(0, Some(Arc::new(Partition::test_replica(log))));
+        topic.put(0, Some(Partition::test_replica(log)));
         let (topics, mut forecast) = (Topics::default(), Forecast::default());
         topics.put(Arc::new(topic));
         forecast.follow(&topics, &Budget::root("failover", 0));

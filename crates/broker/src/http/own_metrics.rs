@@ -309,7 +309,11 @@ async fn storage(page: &mut Page, broker: &Broker) -> Written {
         ("segments_rolled", "Segments rolled", &counters.segments_rolled),
         ("segments_deleted", "Segments deleted by retention", &counters.segments_deleted),
         ("flushes", "Segment fsyncs", &counters.flushes),
-        ("flushes_joined", "Flushes that shared the fsync of another flush", &counters.flushes_joined),
+        (
+            "flushes_joined",
+            "Batches and flushes that shared the fsync of an earlier one",
+            &counters.flushes_joined,
+        ),
     ];
     for (name, help, value) in totals {
         page.counter(&format!("weir_storage_{name}"), help, value.load(Ordering::Relaxed)).await?;

@@ -18,10 +18,12 @@
 //! Small batches, commits and replicated records pass a backlog of larger produced batches.
 
 use std::cell::Cell;
+use std::mem::ManuallyDrop;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use tokio::task::AbortHandle;
 use weir_queue::{Queue, Wait};
 use weir_storage::{Isolation, LogDir, StorageError};
 
@@ -29,17 +31,29 @@ use super::counted::Counted;
 use super::page_cache::PageCache;
 use super::prefetch::Prefetch;
 use super::read_ahead::ReadAhead;
+use super::syncs::Syncs;
 use crate::plan::{CallLimit, Work};
+use crate::runtime::failure::Failure;
 use crate::runtime::machine;
 use crate::runtime::scheduling::{release_lifo_slot, yield_now};
 use crate::runtime::task::block_in_place;
+use crate::telemetry::Telemetry;
 
 /// How often a waiting caller checks whether it must give up.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// The queues in which blocking disk calls wait, for each log directory.
 #[derive(Debug)]
-pub(crate) struct Disks(Vec<Arc<DiskQueues>>);
+pub(crate) struct Disks {
+    dirs: Vec<Arc<DiskQueues>>,
+    sync_tasks: Vec<AbortHandle>,
+}
+
+impl Drop for Disks {
+    fn drop(&mut self) {
+        self.sync_tasks.iter().for_each(AbortHandle::abort);
+    }
+}
 
 impl Disks {
     pub(crate) fn new(
@@ -77,6 +91,7 @@ impl Disks {
                     ..on_threads(Wait::FollowerReads, blocking.per_dir / 2)
                 },
                 syncs: on_threads(Wait::Syncs, blocking.per_dir * 3 / 4),
+                requested_syncs: Arc::default(),
                 spool_writes: on_threads(Wait::SpoolWrites, limit_of(Work::SpoolWrites)),
                 spooled_batches: on_threads(Wait::SpooledAppends, limit_of(Work::SpooledAppends)),
                 timestamp_lookups: on_threads(Wait::TimestampLookups, 2),
@@ -87,21 +102,32 @@ impl Disks {
                 prefetch: Prefetch::new(memory_bytes / dirs.len() as u64, limit_of(Work::ReadAhead)),
             })
         };
-        Self(dirs.iter().map(queues).collect())
+        Self { dirs: dirs.iter().map(queues).collect(), sync_tasks: Vec::new() }
+    }
+
+    /// Starts the tasks that make the requested syncs. They outlast the server's other tasks, because requests that end during
+    /// a shutdown still wait for them.
+    pub(crate) fn with_syncs(mut self, failure: &Arc<Failure>, telemetry: &Arc<Telemetry>) -> Self {
+        let start = |disk: &Arc<DiskQueues>| {
+            let task = Arc::clone(&disk.requested_syncs).run(Arc::clone(telemetry));
+            failure.watch("a log directory's syncs", task).abort_handle()
+        };
+        self.sync_tasks = self.dirs.iter().map(start).collect();
+        self
     }
 
     pub(crate) fn of(&self, dir: &Arc<LogDir>) -> Arc<DiskQueues> {
         Arc::clone(
-            self.0.iter().find(|it| Arc::ptr_eq(it.dir(), dir)).expect("the log directories are fixed"),
+            self.dirs.iter().find(|it| Arc::ptr_eq(it.dir(), dir)).expect("the log directories are fixed"),
         )
     }
 
     pub(crate) fn hung_count(&self) -> usize {
-        self.0.iter().filter(|it| it.dir().is_hung()).count()
+        self.dirs.iter().filter(|it| it.dir().is_hung()).count()
     }
 
     pub(crate) fn all(&self) -> &[Arc<DiskQueues>] {
-        &self.0
+        &self.dirs
     }
 }
 
@@ -117,6 +143,7 @@ pub(crate) struct DiskQueues {
     /// directory is hung, because the same fetch keeps the partitions of other directories in their ISRs.
     pub(super) follower_reads: DiskQueue,
     pub(crate) syncs: DiskQueue,
+    pub(super) requested_syncs: Arc<Syncs>,
     /// The queue for copies from sockets to spool files, which the kernel may throttle.
     pub(super) spool_writes: DiskQueue,
     /// The queue for decompressing, recompressing and appending spooled batches.
@@ -196,6 +223,20 @@ impl DiskQueues {
             read(&disk);
         });
         true
+    }
+
+    /// Starts `sync` on a blocking thread once the disk queue admits it. Drops it instead if the directory has timed out.
+    pub(super) async fn spawn_sync(self: &Arc<Self>, sync: impl FnOnce() + Send + 'static) {
+        if self.syncs.check().is_ok()
+            && let Ok(permit) = self.syncs.admit().await.map(ManuallyDrop::new)
+        {
+            let (disk, count, is_spare) = (Arc::clone(self), permit.held.len(), permit.spare.is_some());
+            tokio::task::spawn_blocking(move || {
+                let DiskQueue { limits, spare, .. } = &disk.syncs;
+                let _permit = Permit { held: &limits[..count], spare: spare.as_ref().filter(|_| is_spare) };
+                sync();
+            });
+        }
     }
 
     pub(super) fn has_waiting_writes(&self) -> bool {

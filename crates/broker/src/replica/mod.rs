@@ -26,6 +26,7 @@ pub(crate) mod replay;
 pub(crate) mod segment_files;
 pub(crate) mod share;
 pub(crate) mod subscription;
+mod syncs;
 pub(crate) mod throttle;
 mod topics;
 mod transactions;

@@ -1,11 +1,11 @@
 //! One partition: the only access to its log. It owns the leadership, the high watermark and the source of records.
 
 use std::io::IoSlice;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use tokio::sync::{Mutex as AsyncMutex, RwLock as AsyncRwLock, RwLockReadGuard, RwLockWriteGuard};
+use tokio::sync::{RwLock as AsyncRwLock, RwLockReadGuard, RwLockWriteGuard};
 use weir_metadata::properties::tiering::METADATA_TOPIC;
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::records::{BatchHeader, TimestampedOffset};
@@ -13,8 +13,8 @@ use weir_storage::leader_epoch::LeaderEpochs;
 use weir_storage::transaction_index::AbortedTxn;
 use weir_storage::{
     ActiveProducer, AppendInfo, AppendOptions, AppendOrigin, BatchRange, HighWatermark, Isolation,
-    LastStableOffset, Log, LogConfig, LogEndOffset, LogStartOffset, MovedLogStart, Spool, StorageCounters,
-    StorageError, Tiering, TopicPartition,
+    LastStableOffset, Log, LogConfig, LogEndOffset, LogStartOffset, MovedLogStart, Spool, StorageError,
+    Tiering, TopicPartition,
 };
 
 use super::Watch;
@@ -24,6 +24,7 @@ use super::leadership::{Leadership, LeadershipCell};
 use super::record_source::{LocalRecords, RecordSource};
 use super::remote_log::RemoteLog;
 use super::replay::{self, ReplayError, StoredBatch};
+use super::syncs::SyncState;
 use super::transactions::Guards;
 use super::watchers::Watchers;
 use crate::telemetry::metrics::Traffic;
@@ -45,11 +46,12 @@ pub(crate) struct PartitionRead {
 /// A partition that has a log on this broker.
 #[derive(Debug)]
 pub(crate) struct Partition {
+    pub(super) this: Weak<Self>,
     /// The traffic counters of the partition's topic.
     pub(crate) traffic: Arc<Traffic>,
     pub(super) watchers: Watchers,
     pub(super) guards: Guards,
-    /// The partition's replication state. `None` on a standalone server, where an append moves the high watermark.
+    /// The partition's replication state. `None` on a standalone server, where only a sync can hold the high watermark back.
     pub(super) replication: Option<Box<Replication>>,
     log: Arc<Log>,
     /// The partition's remote log, set once its topic is tiered.
@@ -60,8 +62,7 @@ pub(crate) struct Partition {
     /// A lock that is write-locked while a spooled batch is copied into the log, so that other appends wait for it without
     /// blocking a network thread.
     copying: AsyncRwLock<()>,
-    /// Held during the sync of a produced batch, so that the other producers wait without a thread.
-    syncing: AsyncMutex<()>,
+    pub(super) sync: SyncState,
     /// Whether this follower has moved its log start, and must not fetch until that is durable.
     pub(super) is_log_start_due: AtomicBool,
 }
@@ -73,14 +74,14 @@ impl Partition {
         disk: Arc<DiskQueues>,
         traffic: Arc<Traffic>,
         leadership: Leadership,
-    ) -> Self {
+    ) -> Arc<Self> {
         let partition = Self::with(log, disk, traffic, leadership, None);
         partition.begin_leader_epoch(leadership.epoch);
         partition
     }
 
     /// A replica on a cluster member. It has no role until [`Partition::apply_state`].
-    pub(crate) fn replica(log: Arc<Log>, disk: Arc<DiskQueues>, traffic: Arc<Traffic>) -> Self {
+    pub(crate) fn replica(log: Arc<Log>, disk: Arc<DiskQueues>, traffic: Arc<Traffic>) -> Arc<Self> {
         Self::with(log, disk, traffic, Leadership { is_leader: false, epoch: -1 }, Some(Box::default()))
     }
 
@@ -90,10 +91,11 @@ impl Partition {
         traffic: Arc<Traffic>,
         leadership: Leadership,
         replication: Option<Box<Replication>>,
-    ) -> Self {
+    ) -> Arc<Self> {
         log.set_manual_high_watermark(true);
         log.set_config(protected_config(log.topic_partition().topic(), log.config(), replication.is_some()));
-        Partition {
+        Arc::new_cyclic(|this| Partition {
+            this: this.clone(),
             traffic,
             watchers: Watchers::default(),
             guards: Guards::default(),
@@ -103,13 +105,13 @@ impl Partition {
             leadership: LeadershipCell::new(leadership),
             disk,
             copying: AsyncRwLock::new(()),
-            syncing: AsyncMutex::new(()),
+            sync: SyncState::default(),
             is_log_start_due: AtomicBool::new(false),
-        }
+        })
     }
 
     #[cfg(test)]
-    pub(crate) fn test_replica(log: Arc<Log>) -> Self {
+    pub(crate) fn test_replica(log: Arc<Log>) -> Arc<Self> {
         let disk = DiskQueues::for_test(log.log_dir());
         Self::replica(log, disk, Arc::default())
     }
@@ -256,6 +258,11 @@ impl Partition {
         self.high_watermark().get() > offset && self.check_leader(epoch).is_ok()
     }
 
+    /// Whether a power failure of this machine could take records below the high watermark from this log.
+    pub(crate) fn has_unsynced_commits(&self) -> bool {
+        self.log.recovery_point().get() < self.high_watermark().get()
+    }
+
     /// Whether this broker leads the partition, and its ISR is below the current `min.insync.replicas`.
     pub(crate) fn is_below_min_isr(&self) -> bool {
         let status = self.replication_status();
@@ -272,6 +279,9 @@ impl Partition {
             watch.add(Arc::clone(self));
             while !self.is_committed(offset, epoch) {
                 self.check_leader(epoch).map_err(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+                if self.has_failed_to_sync(offset) {
+                    return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+                }
                 watch.changed().await;
             }
             Ok(())
@@ -279,36 +289,6 @@ impl Partition {
         Box::pin(tokio::time::timeout(COMMIT_TIMEOUT, wait))
             .await
             .unwrap_or(Err(ErrorCode::REQUEST_TIMED_OUT))
-    }
-
-    /// Syncs an append if `flush.messages` requires it; call it before acknowledging. The high watermark passes the append only
-    /// then. Concurrent callers share one sync.
-    pub(crate) async fn sync_if_needed(
-        &self,
-        appended: &AppendInfo,
-        now_ms: i64,
-    ) -> Result<(), StorageError> {
-        if appended.needs_flush {
-            self.disk.syncs.run(|| self.flush_to(appended.last_offset + 1, now_ms)).await?;
-        }
-        Ok(())
-    }
-
-    /// Syncs the log like [`Partition::sync_if_needed`], but callers take turns, so that only one at a time occupies a
-    /// thread.
-    pub(super) async fn sync_in_turn(
-        &self,
-        appended: &AppendInfo,
-        now_ms: i64,
-        counters: &StorageCounters,
-    ) -> Result<(), StorageError> {
-        let _turn = self.disk.unless_timed_out(self.syncing.lock()).await?;
-        if self.log.recovery_point().get() > appended.last_offset {
-            counters.flushes_joined.fetch_add(1, Ordering::Relaxed);
-            self.publish_sync();
-            return Ok(());
-        }
-        self.sync_if_needed(appended, now_ms).await
     }
 
     /// Wakes the delayed fetches of consumers and followers.
@@ -395,7 +375,7 @@ impl Partition {
 
     /// Syncs the records below `offset`, and wakes the requests that have waited for that. Blocks for the sync.
     pub(super) fn flush_to(&self, offset: i64, now_ms: i64) -> Result<(), StorageError> {
-        self.log.flush_to(offset, now_ms).map(|_| self.publish_sync())
+        self.log.flush_to(offset, now_ms).map(|_| self.follow_disk())
     }
 
     pub(crate) fn persist_log_start(&self, moved: MovedLogStart) -> Result<LogStartOffset, StorageError> {
@@ -403,7 +383,8 @@ impl Partition {
     }
 
     pub(crate) fn set_config(&self, config: Arc<LogConfig>) {
-        self.log.set_config(protected_config(self.name().topic(), config, self.is_replicated()))
+        self.log.set_config(protected_config(self.name().topic(), config, self.is_replicated()));
+        self.follow_disk();
     }
 
     /// Attaches the partition's remote log, or notes that the configuration of that log has changed.

@@ -22,6 +22,7 @@ mod cruise_control;
 mod descriptors;
 mod directories;
 mod directory_failure;
+mod durability;
 mod error;
 mod fetchers;
 mod full_directory;
@@ -75,6 +76,7 @@ use crate::telemetry::progress;
 
 pub use self::budget::startup_plan;
 pub use self::container::{BudgetFit, fit_budget, stored_children};
+pub use self::durability::durability;
 pub use self::error::ServerError;
 pub use self::java_providers::{is_provider_misconfigured, query_java_providers};
 pub use self::memory_limit::{check_memory_limit, memory_limit_bytes};

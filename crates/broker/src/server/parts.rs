@@ -23,6 +23,7 @@ use crate::replica::lookup::TimestampLookups;
 use crate::replica::remote::{self, RemoteLogManager};
 use crate::replica::share::{ShareLeaders, ShareSessions};
 use crate::replica::throttle::ReplicationThrottles;
+use crate::runtime::failure::Failure;
 use crate::security::authorizer::Authorizer;
 use crate::security::quotas::Quotas;
 use crate::security::sasl::Sasl;
@@ -37,6 +38,7 @@ pub(super) struct PartBuilder<'a> {
     pub(super) role: &'a Role,
     pub(super) descriptors: &'a Descriptors,
     pub(super) telemetry: &'a Arc<Telemetry>,
+    pub(super) failure: &'a Arc<Failure>,
 }
 
 impl PartBuilder<'_> {
@@ -109,13 +111,13 @@ impl PartBuilder<'_> {
             share_leaders: ShareLeaders::default(),
             disks: Disks::new(logs.dirs(), layout.thread_plan.inline, layout.thread_plan.blocking, |work| {
                 layout.concurrency.of(work)
-            }),
+            })
+            .with_syncs(self.failure, telemetry),
             appender: Appender::new(
                 config,
                 budgets,
                 memory.chunk_pool.clone(),
                 Arc::clone(telemetry),
-                Arc::clone(logs.shared()),
                 self.descriptors.spools,
                 &layout.concurrency,
             ),

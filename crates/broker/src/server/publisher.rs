@@ -423,7 +423,7 @@ impl Broker {
             .map_err(Offline::Storage)
             .inspect_err(fail)?;
         let (disk, traffic) = (self.replicas.disks.of(log.log_dir()), Arc::clone(&topic.traffic));
-        let partition = Arc::new(match &self.role {
+        let partition = match &self.role {
             Role::Standalone(_) => {
                 if let Some(directory) = log.log_dir().id().filter(|id| home != Some(*id)) {
                     self.metadata.pending_assignments.lock().push((topic.id, index, directory));
@@ -436,7 +436,7 @@ impl Broker {
                 member.replica_charge.lock().forget(&name);
                 Partition::replica(log, disk, traffic)
             }
-        });
+        };
         if let Some(remote) = &self.replicas.remote {
             remote.set_tiering(&partition, tiering);
         }

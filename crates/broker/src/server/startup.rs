@@ -354,6 +354,7 @@ impl Recovered {
         let memory = BrokerMemory::new(layout, budgets);
         let metadata = MetadataState::new(metadata_log);
         let builder = PartBuilder {
+            failure: &failure,
             config: &config,
             memory: &memory,
             role: &role,
@@ -476,6 +477,7 @@ impl Running {
             tasks.push(broker.lifecycle.failure.watch("a listener", accepting));
         }
         tasks.push(super::cruise_control::start(broker, addresses.first()));
+        tracing::info!("durability: {}", super::durability(&broker.config.load()));
         tracing::info!(
             cluster = broker.node.cluster_id,
             node = broker.node.id,

@@ -18,7 +18,7 @@ use weir_tier::segment::read_ranges;
 use crate::broker::Broker;
 use crate::net::peer::{Turn, produce};
 use crate::replica::append::pause::Producing;
-use crate::replica::append::{PendingBatch, Uncommitted};
+use crate::replica::append::{ACKS_ALL, PendingBatch, Uncommitted};
 use crate::replica::replay::for_each_batch_in;
 use crate::replica::share::ShareLeader;
 use crate::replica::{COMMIT_TIMEOUT, Partition, RecordSource, Topic, Watch};
@@ -351,14 +351,14 @@ async fn append(
     let settings = topic.settings.load_full();
     partition.check_min_isr(settings.config.min_insync_replicas)?;
     let (header, body) = batch.split_first_chunk::<HEADER_SIZE_BYTES>().expect("a built batch has a header");
-    let (header, is_replicated) = (BatchHeader::parse(header)?, broker.role.is_member());
+    let header = BatchHeader::parse(header)?;
     let pending = PendingBatch::new(
         &broker.replicas.appender,
         settings,
         Producing::new(partition),
         header,
         None,
-        is_replicated,
+        ACKS_ALL,
     );
     let response = pending.append_own(body).await;
     match response.error_code {

@@ -145,7 +145,7 @@ fn a_dynamic_message_size_is_the_limit_of_the_next_batch() {
     let topic_data =
         TopicProduceData { name: "t".to_string(), partition_data: vec![data], ..Default::default() };
     let request =
-        ProduceRequest { acks: 1, timeout_ms: 1000, topic_data: vec![topic_data], ..Default::default() };
+        ProduceRequest { acks: -1, timeout_ms: 120_000, topic_data: vec![topic_data], ..Default::default() };
     let response = client.call(&request, 9).responses.remove(0).partition_responses.remove(0);
     assert_eq!(response.error_code, ErrorCode::MESSAGE_TOO_LARGE);
     assert!(response.error_message.unwrap().contains("max.message.bytes = 500"));

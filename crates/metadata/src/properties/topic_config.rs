@@ -45,8 +45,8 @@ pub struct TopicConfig {
     pub compression_type: CompressionType,
     pub delete_retention_ms: i64,
     pub file_delete_delay_ms: i64,
-    /// `flush.messages`, in records.
-    pub flush_messages: i64,
+    /// `flush.messages` in records, if the topic or the broker sets it.
+    pub flush_messages: Option<i64>,
     pub flush_ms: i64,
     pub index_interval_bytes: i32,
     pub max_compaction_lag_ms: i64,
@@ -85,7 +85,7 @@ impl TopicConfig {
             compression_type: resolver.compression_type(),
             delete_retention_ms: resolver.get("delete.retention.ms"),
             file_delete_delay_ms: resolver.get("file.delete.delay.ms"),
-            flush_messages: resolver.get("flush.messages"),
+            flush_messages: resolver.if_set("flush.messages"),
             flush_ms: resolver.get("flush.ms"),
             index_interval_bytes: resolver.get("index.interval.bytes"),
             max_compaction_lag_ms: resolver.get("max.compaction.lag.ms"),
@@ -130,6 +130,14 @@ impl Resolver<'_> {
     pub(super) fn get<T: FromValue>(&self, name: &str) -> T {
         let value = lookup(Scope::Topic, name).and_then(|row| topic_value(self.broker, self.overrides, row));
         T::from_value(value.as_ref()).unwrap_or_else(|| panic!("{name} does not fit its row"))
+    }
+
+    /// The value, unless it is only the default.
+    fn if_set<T: FromValue>(&self, name: &str) -> Option<T> {
+        let row = lookup(Scope::Topic, name)?;
+        let is_set = self.overrides.get(name).is_some_and(|text| row.parse_stored(text).is_ok())
+            || row.broker_names.iter().any(|name| self.broker.is_set(name));
+        is_set.then(|| self.get(name))
     }
 
     fn compression_type(&self) -> CompressionType {

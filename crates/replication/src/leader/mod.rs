@@ -7,6 +7,8 @@
 //! - It stands still while the committed ISR is below `min.insync.replicas`. Replicas that leave such an ISR therefore keep
 //!   all committed records, which lets the controller elect them (eligible leader replicas, KIP-966).
 //! - A proposal names the broker epoch under which the follower caught up, so a restarted broker cannot take its place.
+//!
+//! A leader that is alone has only its disk as a follower. Its log then holds the high watermark back until a sync.
 
 mod admission;
 mod proposal;

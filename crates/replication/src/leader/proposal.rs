@@ -76,6 +76,18 @@ impl Leader {
         self.pending.as_ref().filter(|pending| !pending.awaits_metadata).map(|pending| &pending.proposal)
     }
 
+    /// The [`Leader::proposal`], unless it would leave this leader alone with committed records at or above `durable_end`. A
+    /// power failure could then take their only copy that counts.
+    pub fn safe_proposal(&self, durable_end: i64) -> Option<&Proposal> {
+        let shrinks_to_leader = |it: &Proposal| it.change == Change::Shrink && it.followers.is_empty();
+        self.proposal().filter(|it| !shrinks_to_leader(it) || durable_end >= self.high_watermark)
+    }
+
+    /// Whether the controller's ISR is only this leader, or may be so by now.
+    pub fn is_alone(&self) -> bool {
+        self.isr_size() == 1 || self.pending.as_ref().is_some_and(|it| it.proposal.followers.is_empty())
+    }
+
     /// Records that the controller has refused the ISR change `sent`, or the whole AlterPartition request that carried it.
     /// The change stays pending.
     pub fn note_refusal(&mut self, sent: &Proposal, error: ErrorCode, now_ms: i64) {

@@ -13,7 +13,7 @@ use super::controller::Image;
 use super::history::{Batch, read_bytes};
 use super::machine::Machine;
 use super::network::{Fetch, Fetched, Message};
-use super::{CONTROLLER, LAG_MS, MIN_ISR, Planted, SESSION_MS, Violation};
+use super::{CONTROLLER, LAG_MS, Planted, SESSION_MS, Violation};
 use crate::EpochEnd;
 use crate::leader::{Committed, Follower, Leader, Moment, Proposal, divergence};
 
@@ -119,7 +119,9 @@ impl Broker {
         now_ms: i64,
     ) -> Result<(), StorageError> {
         let (at, bytes) = (self.at(now_ms), batch.bytes.len() * ADMISSION_SCALE);
-        let Some(leader) = self.leader.as_mut().filter(|it| !is_acks_all || it.isr_size() >= MIN_ISR) else {
+        let Some(leader) =
+            self.leader.as_mut().filter(|it| !is_acks_all || it.isr_size() >= self.image.min_isr)
+        else {
             return Ok(());
         };
         let is_fetching = |it: &Follower| now_ms.saturating_sub(it.last_fetch_ms()) <= REQUEST_TIMEOUT_MS;
@@ -140,9 +142,19 @@ impl Broker {
         Ok(())
     }
 
+    /// Tells the log whether it is the only copy, and returns the offset that the high watermark may reach.
+    fn acknowledgeable_end(&self) -> i64 {
+        let is_alone = |leader: &Leader| match self.planted {
+            Some(Planted::SyncsOnlyAfterShrinking) => leader.isr_size() == 1,
+            planted => leader.is_alone() && planted != Some(Planted::TrustsOnlyCopy),
+        };
+        self.log.set_only_copy(self.leader.as_ref().is_some_and(is_alone));
+        self.log.acknowledgeable_end()
+    }
+
     /// Advances the high watermark, and returns the writes that can now be acknowledged to their producers.
     pub(super) fn acknowledge(&mut self) -> Vec<Unacknowledged> {
-        let end = self.log.acknowledgeable_end();
+        let end = self.acknowledgeable_end();
         let Some(high_watermark) = self.leader.as_mut().and_then(|leader| leader.advance(end)) else {
             return Vec::new();
         };
@@ -191,7 +203,10 @@ impl Broker {
         let at = self.at(now_ms);
         if let Some(leader) = &mut self.leader {
             leader.check_lag(at, |id| self.image.active.get(&id).copied());
-            if let Some(proposal) = leader.proposal().filter(|_| self.altering.is_none()).cloned() {
+        }
+        if let Some(leader) = &self.leader {
+            let proposal = leader.safe_proposal(self.acknowledgeable_end());
+            if let Some(proposal) = proposal.filter(|_| self.altering.is_none()).cloned() {
                 self.altering = self.begin(proposal.clone(), now_ms);
                 self.outbox.push((CONTROLLER, Message::Alter(self.correlation_id, broker_epoch, proposal)));
             }
@@ -257,7 +272,7 @@ impl Broker {
                 let mut leader = Leader::new(
                     self.id,
                     state,
-                    MIN_ISR as i32,
+                    self.image.min_isr as i32,
                     self.log_end(),
                     self.high_watermark(),
                     now_ms,

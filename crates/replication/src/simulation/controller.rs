@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use weir_protocol::messages::ErrorCode;
 
-use super::{MIN_ISR, SESSION_MS};
+use super::SESSION_MS;
 use crate::leader::{PartitionState, Proposal};
 
 /// The simulated cluster metadata at one version of the metadata log.
@@ -15,6 +15,7 @@ pub(super) struct Image {
     pub(super) leader_epoch: i32,
     pub(super) partition_epoch: i32,
     pub(super) replicas: Vec<i32>,
+    pub(super) min_isr: usize,
     pub(super) isr: Vec<i32>,
     elr: Vec<i32>,
     /// The epochs of the unfenced brokers.
@@ -55,8 +56,8 @@ pub(super) struct Controller {
 }
 
 impl Controller {
-    pub(super) fn new(replicas: Vec<i32>) -> Self {
-        let image = Image { isr: replicas.clone(), replicas, ..Image::default() };
+    pub(super) fn new(replicas: Vec<i32>, min_isr: usize) -> Self {
+        let image = Image { isr: replicas.clone(), replicas, min_isr, ..Image::default() };
         Controller { image, brokers: BTreeMap::new(), last_known_leader: None, events: Vec::new() }
     }
 
@@ -120,7 +121,7 @@ impl Controller {
     fn set_isr(&mut self, isr: Vec<i32>) {
         let image = &mut self.image;
         image.elr.append(&mut image.isr);
-        image.elr.retain(|id| isr.len() < MIN_ISR && !isr.contains(id));
+        image.elr.retain(|id| isr.len() < image.min_isr && !isr.contains(id));
         image.isr = isr;
         image.partition_epoch += 1;
         image.version += 1;

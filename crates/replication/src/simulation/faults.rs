@@ -5,7 +5,7 @@ use weir_storage::LogConfig;
 
 use super::broker::Broker;
 use super::machine::{Crash, PROBE_MS};
-use super::{CONTROLLER, MIN_ISR, Simulation, Violation};
+use super::{CONTROLLER, Simulation, Violation};
 
 /// The crashes that a run's replicas survive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,6 +16,9 @@ pub(super) enum Tolerance {
     AllKilled,
     /// All brokers may lose their power at once, because the topic has `flush.messages=1`.
     AllLosePower,
+    /// With `min.insync.replicas=1` and the default of `flush.messages`, one broker at a time may lose its power, even the only one
+    /// in the ISR. The others stay unfenced, because losing one of them too would be a second fault.
+    AnyLosesPower,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -26,7 +29,7 @@ pub(super) struct Settings {
     /// Whether connections break within a Fetch response.
     pub(super) breaks_responses: bool,
     pub(super) fails_syncs: bool,
-    flush_messages: i64,
+    flush_messages: Option<i64>,
     segment_bytes: u32,
 }
 
@@ -44,9 +47,18 @@ impl Settings {
             is_compacted: rng.bool(),
             breaks_responses: rng.bool(),
             fails_syncs: rng.bool(),
-            flush_messages,
+            flush_messages: Some(flush_messages),
             segment_bytes: [1000, 4000][rng.usize(..2)],
         }
+    }
+
+    pub(super) fn at_defaults(rng: &mut Rng) -> Self {
+        let (tolerance, replicas) = (Tolerance::AnyLosesPower, rng.i32(1..=3));
+        Settings { tolerance, replicas, flush_messages: None, ..Self::random(rng) }
+    }
+
+    pub(super) fn min_isr(self) -> usize {
+        if self.tolerance == Tolerance::AnyLosesPower { 1 } else { 2 }
     }
 
     pub(super) fn log_config(self) -> LogConfig {
@@ -67,7 +79,9 @@ impl Simulation {
         let anyone = self.rng.i32(1..=count);
         let id = self.controller.image.leader.filter(|_| self.rng.u32(..3) == 0).unwrap_or(anyone);
         let (other, until_ms) = (self.rng.i32(0..=count), self.now_ms + self.rng.i64(10..250));
+        let stays_unfenced = self.settings.tolerance == Tolerance::AnyLosesPower;
         match self.rng.u32(..28) {
+            0..12 if stays_unfenced => self.network.cut(id, other.max(1), until_ms),
             0..2 => (0..=count).for_each(|other| {
                 self.network.cut(id, other, until_ms);
                 self.network.cut(other, id, until_ms);
@@ -102,7 +116,8 @@ impl Simulation {
 
     /// Whether the run's tolerance allows an unclean end of this broker, which then counts as crashed.
     fn claim_crash(&mut self, id: i32) -> bool {
-        self.settings.tolerance != Tolerance::OneLoss || *self.crashed.get_or_insert(id) == id
+        matches!(self.settings.tolerance, Tolerance::AllKilled | Tolerance::AllLosePower)
+            || *self.crashed.get_or_insert(id) == id
     }
 
     /// Lets another broker crash once the last one is back in the ISR.
@@ -112,7 +127,7 @@ impl Simulation {
             let is_registered =
                 self.brokers.get(id).is_some_and(|it| self.controller.has_registered(*id, it.broker_epoch));
             is_registered
-                && image.isr.len() >= MIN_ISR
+                && image.isr.len() >= self.settings.min_isr()
                 && image.isr.contains(id)
                 && self.machines[&*id].planned_crash.is_none()
         });
@@ -144,7 +159,7 @@ impl Simulation {
             Some(Crash::Kill) if machine.disk.failed_syncs() > 0 => Crash::PowerFailure,
             planned => planned.unwrap_or(Crash::PowerFailure),
         };
-        if planned.is_some() && crash != Crash::Kill && tolerance == Tolerance::OneLoss {
+        if planned.is_some() && crash != Crash::Kill && tolerance != Tolerance::AllLosePower {
             machine.promised_end = 0;
         }
         machine.crash(crash, &mut self.rng);

@@ -26,7 +26,6 @@ use self::network::{Envelope, Message, Network};
 use crate::leader::Bug;
 
 const CONTROLLER: i32 = 0;
-const MIN_ISR: usize = 2;
 const SESSION_MS: i64 = 80;
 const LAG_MS: i64 = 50;
 /// The simulated times at which fault injection stops, the producers stop, and the run ends, in that order.
@@ -40,6 +39,10 @@ enum Planted {
     FetchesPastUnsynced,
     /// A follower takes every gap between its segments for the work of compaction.
     IgnoresGap,
+    /// A leader that is alone in the ISR commits records without a sync.
+    TrustsOnlyCopy,
+    /// A leader syncs only once it knows that the controller has shrunk the ISR to it.
+    SyncsOnlyAfterShrinking,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,9 +105,9 @@ struct Simulation {
 }
 
 impl Simulation {
-    fn new(seed: u64, planted: Option<Planted>) -> Self {
+    fn new(seed: u64, choose: fn(&mut Rng) -> Settings, planted: Option<Planted>) -> Self {
         let mut rng = Rng::with_seed(seed);
-        let settings = Settings::random(&mut rng);
+        let settings = choose(&mut rng);
         let mut network = Network::default();
         (network.fault_percent, network.breaks_responses) = (rng.u32(0..15), settings.breaks_responses);
         // The simulated disks decide what is durable, so real syncs would only take time.
@@ -117,7 +120,7 @@ impl Simulation {
             planted,
             now_ms: 0,
             network,
-            controller: Controller::new((1..=settings.replicas).collect()),
+            controller: Controller::new((1..=settings.replicas).collect(), settings.min_isr()),
             brokers: BTreeMap::new(),
             machines: (1..=settings.replicas).map(machine).collect(),
             latest_alters: BTreeMap::new(),

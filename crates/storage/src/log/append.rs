@@ -50,7 +50,7 @@ pub struct AppendInfo {
     pub log_start_offset: LogStartOffset,
     /// The batch is a duplicate. Nothing was written, and the offsets are those of the original append.
     pub duplicate: bool,
-    /// `flush.messages` is reached: [`Log::flush_to`] must be called before the append is acknowledged.
+    /// `flush.messages` is reached, so even a producer with `acks=1` waits for [`Log::acknowledgeable_end`].
     pub needs_flush: bool,
 }
 
@@ -98,13 +98,14 @@ impl Log {
                 other => other?,
             };
         if let Check::Duplicate(batch) = check {
+            self.await_flush_messages(&config);
             return Ok(AppendInfo {
                 first_offset: batch.first_offset(),
                 last_offset: batch.last_offset,
                 log_append_time_ms: batch.timestamp,
                 log_start_offset: self.log_start_offset(),
                 duplicate: true,
-                needs_flush: self.is_flush_needed(&config),
+                needs_flush: self.needs_flush(),
             });
         }
         let mut header = *header;
@@ -223,7 +224,7 @@ impl Log {
             log_append_time_ms: if append_time { header.max_timestamp } else { -1 },
             log_start_offset: self.log_start_offset(),
             duplicate: false,
-            needs_flush: self.is_flush_needed(config),
+            needs_flush: self.needs_flush(),
         })
     }
 
@@ -270,6 +271,9 @@ impl Log {
         if self.reaches_flush_messages(next_offset, config) {
             self.unsynced.await_sync(first_offset..next_offset);
         }
+        if self.unsynced.first_awaited().is_some_and(|first| first.max(writer.syncing_to) < first_offset) {
+            count(&self.shared.counters.flushes_joined, 1);
+        }
         self.offsets.begin_append(next_offset);
         segment.set_size_bytes(position + size_bytes);
         writer.touched = true;
@@ -310,15 +314,23 @@ impl Log {
         }
     }
 
-    /// Whether the log must be synced before its last batch is acknowledged.
-    pub(super) fn is_flush_needed(&self, config: &LogConfig) -> bool {
-        self.awaits_sync() || self.reaches_flush_messages(self.offsets.log_end_relaxed(), config)
+    /// Whether records lack the sync that `flush.messages` requires.
+    pub(super) fn needs_flush(&self) -> bool {
+        self.unsynced.first_required().is_some()
+    }
+
+    /// Requires a sync of the records that are already in the log, if they reach `flush.messages`.
+    pub(super) fn await_flush_messages(&self, config: &LogConfig) {
+        let unflushed = self.unsynced.recovery_point()..self.offsets.log_end();
+        if self.reaches_flush_messages(unflushed.end, config) {
+            self.unsynced.await_sync(unflushed);
+        }
     }
 
     /// Whether at least `flush.messages` records below `end` are not synced yet.
-    pub(super) fn reaches_flush_messages(&self, end: i64, config: &LogConfig) -> bool {
+    fn reaches_flush_messages(&self, end: i64, config: &LogConfig) -> bool {
         let unflushed = self.unsynced.records(end);
-        unflushed > 0 && unflushed >= config.flush_messages
+        unflushed > 0 && config.flush_messages.is_some_and(|most| unflushed >= most)
     }
 
     /// Writes `prefix` and `body` after the last batch of the active segment and the `written` bytes of a partial batch.

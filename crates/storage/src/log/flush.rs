@@ -16,7 +16,7 @@ use crate::segment::{Find, Segment};
 /// A flush takes a snapshot of the producers when more than this was appended since the last one, so that a recovery need
 /// not replay the whole segment to rebuild the producer state.
 const SNAPSHOT_DISTANCE_BYTES: u64 = 16 << 20;
-/// How long after an append the sync that `flush.messages` requires is left to the appender.
+/// How long after an append a sync that its records await is left to the appender.
 const ABANDONED_AFTER_MS: i64 = 2000;
 
 impl Log {
@@ -47,7 +47,7 @@ impl Log {
         self.sync(now_ms)
     }
 
-    /// Writes all buffered data and syncs everything above the recovery point.
+    /// Syncs everything above the recovery point.
     fn sync(&self, now_ms: i64) -> Result<RecoveryPoint, StorageError> {
         let segments = {
             let mut writer = self.writer.lock();
@@ -72,7 +72,7 @@ impl Log {
         Ok(self.recovery_point())
     }
 
-    /// Writes all buffered data, and returns the segments to sync.
+    /// Writes what a sync must cover, and returns the segments to sync.
     fn prepare_sync(&self, writer: &mut Writer) -> Result<Vec<Arc<Segment>>, StorageError> {
         if writer.active.has_evicted_writes() {
             // The check of an evicted file in `sync_records` does not cover the parts of a batch.
@@ -80,9 +80,10 @@ impl Log {
         }
         self.unsynced.clear_flush_request();
         let place = self.place(writer.active.base_offset);
-        let tails = writer.active.offset_index.0.flush_tail(place);
-        tails
-            .and_then(|()| writer.active.time_index.0.flush_tail(place))
+        // The latest index entries may stay in memory, because recovery does without them.
+        let trimmed = writer.active.offset_index.0.trim(place);
+        trimmed
+            .and_then(|()| writer.active.time_index.0.trim(place))
             .map_err(|error| self.io_error("index", place.base_offset, error))?;
         self.checkpoint_epochs(writer, self.log_end_offset().get())?;
         if writer.active.size_bytes().saturating_sub(self.last_snapshot_position(writer))
@@ -118,20 +119,19 @@ impl Log {
         self.sync_before_flush(LogFile::TopicId, || self.sync_file(LogFile::TopicId))
     }
 
-    /// Syncs the records that recovery has found if `flush.messages` requires that, because the process may have ended between
-    /// their append and their sync.
+    /// Syncs the records that recovery has found if the high watermark waits for that, because the process may have ended
+    /// between their append and their sync.
     pub(super) fn flush_recovered(&self, now_ms: i64) {
-        let unflushed = self.recovery_point().get()..self.log_end_offset().get();
-        if self.reaches_flush_messages(unflushed.end, &self.config()) {
-            self.unsynced.await_sync(unflushed.clone());
-            if let Err(error) = self.flush(now_ms) {
-                tracing::warn!(partition = %self.topic_partition, %error, "cannot flush the recovered log");
-                // On a full disk the records stay visible, because retention deletes only below the high watermark.
-                if !error.is_out_of_space() {
-                    let wanted =
-                        self.offsets.lower_high_watermark(unflushed.start.max(self.local_start_offset()));
-                    self.offsets.advance_high_watermark(wanted, &self.unsynced);
-                }
+        let synced_end = self.recovery_point().get();
+        self.await_flush_messages(&self.config());
+        if self.awaits_sync()
+            && let Err(error) = self.flush(now_ms)
+        {
+            tracing::warn!(partition = %self.topic_partition, %error, "cannot flush the recovered log");
+            // On a full disk the records stay visible, because retention deletes only below the high watermark.
+            if !error.is_out_of_space() {
+                let wanted = self.offsets.lower_high_watermark(synced_end.max(self.local_start_offset()));
+                self.offsets.advance_high_watermark(wanted, &self.unsynced);
             }
         }
     }
@@ -146,8 +146,8 @@ impl Log {
             && !self.unsynced.is_syncing()
     }
 
-    /// True when `flush.ms` has passed with something to flush, a segment was rolled, or nobody makes the sync that
-    /// `flush.messages` requires.
+    /// True when `flush.ms` has passed with something to flush, a segment was rolled, or nobody makes a sync that records
+    /// await.
     pub fn is_flush_due(&self, now_ms: i64) -> bool {
         if self.unsynced.is_flush_requested() || self.is_sync_abandoned(now_ms) {
             return true;

@@ -139,7 +139,7 @@ impl Log {
         writer.excess = Excess::None;
         self.index_abort(&mut writer, header, marker.as_ref(), now_ms)?;
         self.publish_batch(&mut writer, header, header.size_bytes() as u64, marker.as_ref(), now_ms, &config);
-        Ok(Some(self.end_replicated(header.size_bytes(), &config, now_ms)))
+        Ok(Some(self.end_replicated(header.size_bytes(), now_ms)))
     }
 
     fn can_continue(&self, writer: &mut Writer, batch: &PartialBatch) -> Result<bool, StorageError> {

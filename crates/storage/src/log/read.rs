@@ -279,7 +279,9 @@ impl Log {
     fn has_hidden_appends(&self, bound: i64, isolation: Isolation) -> bool {
         let is_strict = match isolation {
             Isolation::LogEnd => false,
-            Isolation::HighWatermark => self.offsets.is_high_watermark_manual() || self.awaits_sync(),
+            Isolation::HighWatermark => {
+                self.offsets.is_high_watermark_manual() || self.unsynced.first_awaited().is_some()
+            }
             Isolation::Committed => true,
         };
         is_strict && self.offsets.written_end() > bound

@@ -121,7 +121,7 @@ impl Log {
         while !rest.is_empty() {
             rest = &rest[self.append_run(&mut writer, rest, &config, now_ms)?..];
         }
-        Ok(self.end_replicated(size_bytes, &config, now_ms))
+        Ok(self.end_replicated(size_bytes, now_ms))
     }
 
     pub(super) fn begin_replicated(
@@ -159,9 +159,9 @@ impl Log {
         Ok(writer)
     }
 
-    pub(super) fn end_replicated(&self, size_bytes: usize, config: &LogConfig, now_ms: i64) -> Replicated {
+    pub(super) fn end_replicated(&self, size_bytes: usize, now_ms: i64) -> Replicated {
         self.shared.producer_ids.evict_above_cap(now_ms);
-        Replicated { size_bytes, needs_flush: self.is_flush_needed(config) }
+        Replicated { size_bytes, needs_flush: self.needs_flush() }
     }
 
     /// Appends as many of the verified `batches` as fit in one segment, and returns their size in bytes.

@@ -3,7 +3,8 @@
 //! An open transaction is published before any offset that covers its first batch, and readers load the high
 //! watermark first. So the last stable offset never passes an open transaction.
 //!
-//! The high watermark passes a batch for which `flush.messages` requires a sync only once that sync has succeeded.
+//! The high watermark passes a batch for which `flush.messages` requires a sync only once that sync has succeeded. Where
+//! that property is unset, every batch requires one while the log is its partition's only copy.
 
 use std::time::Duration;
 
@@ -19,16 +20,22 @@ impl Log {
         self.offsets.set_high_watermark_manual(manual);
     }
 
-    /// The log end offset, or the first offset that still needs the sync that `flush.messages` requires. No replica may
-    /// acknowledge a record from there on.
+    /// Tells the log whether no other replica is in sync. A log opens as the only copy, unless its manager has replication
+    /// enabled. This change does not move the high watermark.
+    pub fn set_only_copy(&self, is_only_copy: bool) {
+        self.unsynced.set_only_copy(is_only_copy);
+    }
+
+    /// The log end offset, or the first offset that awaits a sync. No replica may acknowledge a record from there on.
     pub fn acknowledgeable_end(&self) -> i64 {
         let log_end = self.offsets.log_end();
         self.unsynced.first_awaited().map_or(log_end, |first| first.min(log_end))
     }
 
-    /// Whether the log has records that still need the sync that `flush.messages` requires.
+    /// Whether the log has records that the high watermark passes only after a sync.
     pub fn awaits_sync(&self) -> bool {
-        self.unsynced.first_awaited().is_some()
+        let log_end = self.offsets.log_end();
+        self.unsynced.first_awaited().is_some_and(|first| first < log_end)
     }
 
     /// Raises the high watermark to `offset`, at most to the log end, and returns whether it moved. Beyond

@@ -201,6 +201,12 @@ impl<const N: usize> IndexFile<N> {
         Ok(())
     }
 
+    /// Removes from the file the entries that were truncated in memory.
+    pub(crate) fn trim(&self, place: Place<'_>) -> io::Result<()> {
+        let mut state = self.state.lock();
+        if state.needs_trim { self.write_tail(place, &mut state) } else { Ok(()) }
+    }
+
     fn write_tail(&self, place: Place<'_>, state: &mut State<N>) -> io::Result<()> {
         let handle = self.handle(place, Access::Write)?;
         let disk = place.handles.disk();

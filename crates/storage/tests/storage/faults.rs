@@ -621,7 +621,7 @@ fn deleted_records_stay_deleted_after_a_crash() {
 
 #[test]
 fn waiting_flushes_share_a_sync() {
-    let home = Home::new(LogConfig { flush_messages: 1, ..LogConfig::default() });
+    let home = Home::new(LogConfig { flush_messages: Some(1), ..LogConfig::default() });
     let log = home.open(false);
     std::thread::scope(|scope| {
         for _ in 0..8 {
@@ -782,7 +782,7 @@ fn an_abort_marker_that_cannot_be_indexed_is_not_in_the_log() {
 
 #[test]
 fn a_batch_that_needs_a_sync_is_invisible_until_somebody_has_synced_it() {
-    let home = Home::new(LogConfig { flush_messages: 2, ..LogConfig::default() });
+    let home = Home::new(LogConfig { flush_messages: Some(2), ..LogConfig::default() });
     let log = home.open(false);
     let needs_flush = || Batch::new(1, 10, NOW).append(&log).unwrap().needs_flush;
     assert_eq!([needs_flush(), needs_flush(), needs_flush()], [false, true, true]);

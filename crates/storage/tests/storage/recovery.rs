@@ -722,7 +722,7 @@ fn a_checkpoint_that_has_dropped_the_epochs_of_an_earlier_cluster_is_kept() {
 
 #[test]
 fn recovered_records_stay_invisible_while_their_required_sync_fails() {
-    let home = Home::new(weir_storage::LogConfig { flush_messages: 1, ..Default::default() });
+    let home = Home::new(weir_storage::LogConfig { flush_messages: Some(1), ..Default::default() });
     home.write_segment(0, &Batch::new(1, 10, NOW).stored(0, 0));
     home.faults.fail(&[weir_storage::disk::Op::Sync], ".log", weir_storage::faults::EIO, 0);
     let log = home.open(false);

@@ -33,7 +33,7 @@ struct Batch {
     error_field: ErrorField,
 }
 
-/// The state of a Produce request on a broker in a cluster. It is kept from when the request's header is read until its
+/// The state of a Produce request that may have to wait. It is kept from when the request's header is read until its
 /// response is sent.
 pub(in crate::api) struct DelayedProduce {
     pub(super) response: Response,
@@ -97,14 +97,14 @@ impl DelayedProduce {
         self.batches.push(Batch { uncommitted, error_field });
     }
 
-    /// Whether the response has to wait for replicas.
+    /// Whether the response has to wait for replicas or for the disk.
     pub(in crate::api) fn must_wait(&self) -> bool {
         !self.batches.is_empty()
     }
 
     /// When the request began to wait, if its retry would store a batch again.
     pub(super) fn risks_duplicates_since(&self) -> Option<Instant> {
-        self.batches.iter().any(|batch| batch.uncommitted.retry_duplicates).then_some(self.began)
+        self.batches.iter().any(|batch| batch.uncommitted.risks_duplicate()).then_some(self.began)
     }
 
     /// Starts the Produce request's replication timeout. Call it once the request has been read and appended.
@@ -181,7 +181,7 @@ impl DelayedProduce {
             }
             if self.occupies_replies && broker.memory.budgets.replies.is_contended() {
                 let what = format_args!(
-                    "a produce request on connection {} timed out early: there is no memory to wait for replicas",
+                    "a produce request on connection {} timed out early: there is no memory to wait for replicas or the disk",
                     self.header.connection
                 );
                 broker.telemetry.limit_reached(keys::MEMORY_BUDGET_BYTES.name, &what);

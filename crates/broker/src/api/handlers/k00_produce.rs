@@ -21,13 +21,12 @@ use crate::api::response::Response;
 use crate::broker::Broker;
 
 /// Reads one Produce request, after its correlation id, and appends its batches. Returns `None` if the client
-/// wants no response (acks=0). A cluster member passes `delayed`, which collects the batches that the
-/// response must wait for.
+/// wants no response (acks=0). `delayed` collects the batches that the response must wait for.
 pub(in crate::api) async fn stream(
     broker: &Broker,
     context: &RequestContext,
     frame: Frame<'_>,
-    delayed: Option<&mut DelayedProduce>,
+    delayed: &mut DelayedProduce,
 ) -> Result<Option<Response>, ConnectionError> {
     let mut request = RequestReader::new(frame, context.version);
     let params = request.params(broker).await?;

@@ -226,11 +226,7 @@ impl<C: Coordinator> Runtime<C> {
         let mut next = slot.lock().unwritten.next();
         while let Some(mut queued) = next {
             let appended = slot.partition.disk.write(|| slot.append(&mut queued, &self.services)).await;
-            let synced = match &appended {
-                Ok(appended) => slot.partition.sync_if_needed(appended, now_ms()).await,
-                Err(_) => Ok(()),
-            };
-            next = self.finish(&slot, queued, appended, synced);
+            next = self.finish(&slot, queued, appended);
             slot.wrote.notify_waiters();
             if next.is_some() {
                 // Yield, so that the request that the finished append has woken does not wait for the next write.
@@ -245,9 +241,8 @@ impl<C: Coordinator> Runtime<C> {
         slot: &Slot<C>,
         queued: Queued,
         appended: Result<AppendInfo, StorageError>,
-        synced: Result<(), StorageError>,
     ) -> Option<Queued> {
-        if let Some(error) = appended.as_ref().err().or(synced.as_ref().err()) {
+        if let Err(error) = &appended {
             self.services.telemetry.storage_failed("append", slot.partition.name(), error);
         }
         let state = &mut *slot.lock();
@@ -257,8 +252,6 @@ impl<C: Coordinator> Runtime<C> {
         state.unwritten.writing_since_ms = Some(now_ms);
         match appended {
             _ if state.load == Load::GivenUp => {}
-            // After a failed sync it is uncertain what the shard's log contains, so unload the shard and replay its log.
-            Ok(_) if synced.is_err() => self.unload(slot, state, Load::Wanted),
             Ok(appended) => self.appended(slot, state, queued.id, &appended, now_ms),
             Err(error) => {
                 let kind = match error {

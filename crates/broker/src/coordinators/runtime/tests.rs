@@ -93,7 +93,7 @@ async fn responses_wait_for_the_high_watermark_and_a_shard_ends_with_its_leader_
     let logs =
         LogManager::lock(&Disk::new(), &[root.path().to_path_buf()], &LogManagerConfig::default()).unwrap();
     let log = logs.get_or_create(&TopicPartition::new("counts", 0), None, None, Arc::default(), 0).unwrap();
-    let partition = Arc::new(Partition::test_replica(Arc::clone(&log)));
+    let partition = Partition::test_replica(Arc::clone(&log));
     let elect = |is_leader, epoch| {
         let (replicas, is_recovering) = (&[1, 2], false);
         let state = PartitionState {

@@ -13,8 +13,9 @@ use super::{BatchKind, Coordinator, MAX_SLEEP_MS, Runtime, Slot, SlotState};
 use crate::replica::{COMMIT_TIMEOUT, Watch};
 use crate::runtime::until;
 
-/// How long a request waits for an append while the ISR is below its minimum: Kafka's `offsets.commit.timeout.ms`.
-const BELOW_MIN_ISR_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a request waits for an append while the ISR is below its minimum, or after its sync has failed: Kafka's
+/// `offsets.commit.timeout.ms`.
+const STUCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An append to a coordinator's log that is not committed yet, because the high watermark has not passed it.
 pub(super) struct Uncommitted {
@@ -84,7 +85,7 @@ impl<C: Coordinator> Runtime<C> {
             && let Some((this, slot)) = self.this.upgrade().zip(slot.this.upgrade())
         {
             state.is_watched = true;
-            self.services.failure.watch("a coordinator's wait for replicas", this.await_commits(slot));
+            self.services.failure.watch("a coordinator's wait for its commits", this.await_commits(slot));
         }
     }
 
@@ -112,6 +113,7 @@ impl<C: Coordinator> Runtime<C> {
             state.uncommitted.pop_front();
             let effects = C::append_done(&mut state.shard, now_ms, id, Ok(first_offset));
             self.apply_effects(slot, state, effects, None);
+            slot.wrote.notify_waiters();
         }
         state.uncommitted.shrink_to(4);
     }
@@ -119,16 +121,17 @@ impl<C: Coordinator> Runtime<C> {
     /// Fails the requests that have waited too long for an uncommitted append. The append may still be committed, so the
     /// shard is not told that it failed; the shard treats the requests as disconnected.
     fn time_out_requests(&self, slot: &Slot<C>, state: &mut SlotState<C>, now_ms: i64) {
-        if !state.has_waited(now_ms, BELOW_MIN_ISR_TIMEOUT) {
+        if !state.has_waited(now_ms, STUCK_TIMEOUT) {
             return;
         }
-        let timeout = if slot.partition.is_below_min_isr() { BELOW_MIN_ISR_TIMEOUT } else { COMMIT_TIMEOUT };
+        let is_stuck = slot.partition.is_below_min_isr() || slot.partition.has_failed_to_sync(i64::MAX);
+        let timeout = if is_stuck { STUCK_TIMEOUT } else { COMMIT_TIMEOUT };
         if !state.has_waited(now_ms, timeout) {
             return;
         }
         self.cancel_requests(slot, state, now_ms, timeout);
         if let Some(oldest) = state.uncommitted.front_mut()
-            && now_ms - oldest.swept_ms >= BELOW_MIN_ISR_TIMEOUT.as_millis() as i64
+            && now_ms - oldest.swept_ms >= STUCK_TIMEOUT.as_millis() as i64
         {
             oldest.swept_ms = now_ms;
             if let Some(effects) = C::fail_held_responses(&mut state.shard) {

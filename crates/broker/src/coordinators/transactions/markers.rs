@@ -10,6 +10,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
+use weir_budget::Holder;
 use weir_coordinator::transaction::{Marker, Markers, Partitions};
 use weir_protocol::messages::ErrorCode;
 
@@ -19,7 +20,7 @@ use crate::replica::{Partition, Topics};
 use crate::runtime::now_ms;
 use crate::telemetry::Telemetry;
 
-/// The number of markers of one request that wait for replication at the same time.
+/// The number of markers of one request that wait for their commit at the same time.
 const CONCURRENT_WRITES: usize = 64;
 /// The memory for the futures of one marker write.
 const WRITE_BYTES: usize = 1024;
@@ -62,7 +63,7 @@ impl LocalMarkers {
         2 * count * size_of::<MarkerWrite<'_>>() + count.min(CONCURRENT_WRITES) * WRITE_BYTES
     }
 
-    /// Appends the transaction markers in `writes` in order, and waits for their replication concurrently.
+    /// Appends the transaction markers in `writes` in order, and waits for their commits concurrently.
     pub(crate) async fn write_all(&self, writes: &mut [MarkerWrite<'_>]) {
         let appending = Mutex::new(());
         let (mut running, deadline) = (FuturesUnordered::new(), Instant::now() + WRITE_TIMEOUT);
@@ -103,8 +104,10 @@ impl LocalMarkers {
             _ => self.append(appending, &partition, marker, coordinator_epoch).await?,
         }
         // Only this marker separates the aborted records from the producer's next transaction. If a power failure took its
-        // only copy, that transaction would commit them.
-        if !marker.commit && !marker.bumps_epoch && partition.replication_status().isr_size <= 1 {
+        // only copy, that transaction would commit them. So it is synced even where `flush.messages` has switched syncs off.
+        let is_only_cached =
+            || partition.replication_status().isr_size <= 1 && partition.has_unsynced_commits();
+        if !marker.commit && !marker.bumps_epoch && is_only_cached() {
             let _alone = appending.lock().await;
             partition.disk.syncs.run(|| partition.flush(now_ms())).await.map_err(|error| {
                 self.telemetry.storage_failed("sync a transaction marker", partition.name(), &error);
@@ -124,13 +127,11 @@ impl LocalMarkers {
         let (leader_epoch, now_ms) = (partition.leader_epoch(), now_ms());
         let append = async {
             let _alone = appending.lock().await;
-            let no_copy = partition.wait_for_copy().await?;
-            let appended = partition
+            let _no_copy = partition.wait_for_copy().await?;
+            partition
                 .disk
                 .write(|| partition.append_marker(marker, coordinator_epoch, leader_epoch, now_ms))
-                .await?;
-            drop(no_copy);
-            partition.sync_if_needed(&appended, now_ms).await.map(|()| appended)
+                .await
         };
         let appended = append.await.map_err(|error| {
             self.telemetry.storage_failed("append a transaction marker", partition.name(), &error);
@@ -141,20 +142,24 @@ impl LocalMarkers {
 
     /// Makes one attempt to write a transaction's markers on a standalone server. Returns the partitions that still need the
     /// marker.
-    pub(super) async fn send(&self, markers: &Markers, coordinator_epoch: i32) -> Partitions {
-        let mut remaining = Vec::new();
-        for (topic, indexes) in markers.partitions.by_topic() {
-            let mut failed = Vec::new();
-            for index in indexes {
-                match self.write(&Mutex::new(()), topic, *index, markers.marker, coordinator_epoch).await {
-                    // A topic that is unknown was deleted, so it needs no transaction marker.
-                    Err(code) if !is_settled(code) && code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
-                        failed.push(*index)
-                    }
-                    _ => {}
-                }
-            }
-            remaining.extend((!failed.is_empty()).then(|| (Arc::clone(topic), failed)));
+    pub(super) async fn send<'a>(&self, markers: &'a Markers, coordinator_epoch: i32) -> Partitions {
+        let (mut partitions, mut remaining) = (markers.partitions.iter(), Vec::new());
+        let bytes = Self::work_bytes(markers.partitions.iter().take(CONCURRENT_WRITES).count());
+        // Without memory for concurrent writes, each marker waits for its own sync.
+        let lease = self.groups.services.work.try_lease(bytes as u64, Holder::new("transaction", 0));
+        let at_once = if lease.is_ok() { CONCURRENT_WRITES } else { 1 };
+        let new = |(topic, index): (&'a Arc<str>, i32)| {
+            MarkerWrite::new(topic, index, markers.marker, coordinator_epoch)
+        };
+        while let mut writes = Vec::from_iter(partitions.by_ref().take(at_once).map(new))
+            && !writes.is_empty()
+        {
+            self.write_all(&mut writes).await;
+            // A topic that is unknown was deleted, so it needs no transaction marker.
+            writes.retain(|it| !is_settled(it.code) && it.code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+            let by_topic = writes.chunk_by(|a, b| a.topic == b.topic);
+            remaining
+                .extend(by_topic.map(|all| (all[0].topic.into(), all.iter().map(|it| it.index).collect())));
         }
         Partitions::of(remaining)
     }

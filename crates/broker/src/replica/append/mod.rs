@@ -27,9 +27,8 @@ use weir_budget::{Budget, ChunkPool};
 use weir_metadata::properties::{BrokerConfig, keys};
 use weir_protocol::records::InflateLimits;
 use weir_queue::{Queue, Wait};
-use weir_storage::LogShared;
 
-pub(crate) use self::pending::PendingBatch;
+pub(crate) use self::pending::{ACKS_ALL, PendingBatch};
 pub(crate) use self::response::PartitionResponse;
 use self::retry_order::RetryOrder;
 pub(crate) use self::retry_order::Sequenced;
@@ -57,7 +56,6 @@ pub(crate) struct Appender {
     streams: Budget,
     chunks: ChunkPool,
     telemetry: Arc<Telemetry>,
-    logs: Arc<LogShared>,
     limits: InflateLimits,
     pub(crate) backpressure: Backpressure,
     /// Limits concurrent long decompression and recompression of batches in memory.
@@ -71,7 +69,6 @@ impl Appender {
         budgets: &Memory,
         chunks: ChunkPool,
         telemetry: Arc<Telemetry>,
-        logs: Arc<LogShared>,
         spool_files: u64,
         concurrency: &Concurrency,
     ) -> Self {
@@ -85,7 +82,6 @@ impl Appender {
             streams: budgets.streams.clone(),
             chunks,
             telemetry,
-            logs,
             limits: InflateLimits { max_inflated_bytes, ..UNLIMITED },
             backpressure: Backpressure::new(config),
             in_memory_jobs: Queue::new(Wait::Codecs, concurrency.of(Work::Codecs)),

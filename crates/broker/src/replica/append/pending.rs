@@ -22,6 +22,8 @@ use crate::replica::jobs::JobError;
 use crate::replica::{TopicSettings, VerificationGuard};
 use crate::runtime::{lease_or_retry, lease_with_timeout, now_ms};
 
+/// The value of `acks` with which a producer waits for the high watermark.
+pub(crate) const ACKS_ALL: i16 = -1;
 /// A request may wait this long for followers, however short its timeout is.
 const SHORTEST_WAIT_MS: i32 = 1000;
 
@@ -29,8 +31,8 @@ const SHORTEST_WAIT_MS: i32 = 1000;
 pub(super) struct Appended {
     pub(super) info: AppendInfo,
     pub(super) size_bytes: usize,
-    /// The leader epoch in which the batch must be committed, from [`PendingBatch::epoch_to_commit`].
-    pub(super) leader_epoch: Option<i32>,
+    /// The leader epoch just before the append. Under a later one, the batch's offsets may have been truncated and written again.
+    pub(super) leader_epoch: i32,
 }
 
 /// Where a batch is received, and the memory for doing so.
@@ -48,8 +50,7 @@ pub(crate) struct PendingBatch<'a> {
     /// The guard from verifying the producer's transaction. Set only for a transactional batch.
     pub(super) guard: Option<VerificationGuard>,
     settings: Arc<TopicSettings>,
-    /// Whether the producer waits for the in-sync replicas (acks=all in a cluster).
-    awaits_replicas: bool,
+    acks: i16,
     /// The timeout of the batch's request.
     timeout_ms: i32,
     /// A spooled batch can wait for followers twice, but counts as one delayed batch.
@@ -63,14 +64,14 @@ impl<'a> PendingBatch<'a> {
         partition: Producing,
         header: BatchHeader,
         guard: Option<VerificationGuard>,
-        awaits_replicas: bool,
+        acks: i16,
     ) -> Self {
         Self {
             appender,
             partition,
             header,
             guard,
-            awaits_replicas,
+            acks,
             timeout_ms: 0,
             was_delayed: AtomicBool::new(false),
             received_ms: now_ms(),
@@ -93,30 +94,12 @@ impl<'a> PendingBatch<'a> {
             Ok(appended) => appended,
             Err(error) => return Ok(self.reject(&error)),
         };
-        if appended.info.needs_flush {
-            frame.receiver().release_if_empty();
-            let holder = Holder::new("produce sync", frame.receiver().state.id);
-            // A Produce request that arrived whole holds no memory lease yet. It needs one to queue for the disk sync.
-            let synced = match self.appender.streams.try_lease(FUTURE_BYTES, holder) {
-                Ok(_lease) => {
-                    self.partition.sync_in_turn(&appended.info, now_ms(), &self.appender.logs.counters).await
-                }
-                Err(_) => self.partition.sync_if_needed(&appended.info, now_ms()).await,
-            };
-            if let Err(error) = synced {
-                return Ok(self.reject(&error.into()));
-            }
-        }
         Ok(self.acknowledge(&appended))
     }
 
     /// As [`PendingBatch::receive`], for the body of a batch that the broker has built.
     pub(crate) async fn append_own(&self, body: &[u8]) -> PartitionResponse {
-        let appended = async {
-            let appended = self.append_from_memory(body).await?;
-            self.partition.sync_if_needed(&appended.info, now_ms()).await?;
-            Ok::<_, JobError>(appended)
-        };
+        let appended = self.append_from_memory(body);
         appended.await.map_or_else(|error| self.reject(&error), |appended| self.acknowledge(&appended))
     }
 
@@ -147,7 +130,7 @@ impl<'a> PendingBatch<'a> {
 
     /// Whether the partition's followers can take `bytes` more now.
     pub(super) fn is_admitted(&self, bytes: usize) -> bool {
-        self.partition.admit(bytes, self.awaits_replicas, &self.appender.backpressure).is_ok()
+        self.partition.admit(bytes, self.acks == ACKS_ALL, &self.appender.backpressure).is_ok()
     }
 
     /// Waits until `bytes` are admitted. The batches of a request wait for at most half of its timeout, because a producer that
@@ -163,7 +146,7 @@ impl<'a> PendingBatch<'a> {
         let began = Instant::now() - Duration::from_micros(state.take_waited_us().into());
         let deadline = began + Duration::from_millis((self.timeout_ms / 2).max(SHORTEST_WAIT_MS) as u64);
         self.partition
-            .wait_for_followers(bytes, self.awaits_replicas, &self.appender.backpressure, deadline)
+            .wait_for_followers(bytes, self.acks == ACKS_ALL, &self.appender.backpressure, deadline)
             .await;
         state.waited(began);
     }
@@ -269,33 +252,29 @@ impl<'a> PendingBatch<'a> {
         .inspect(|header| converted.inc_by(header.record_count as u64))
     }
 
-    /// The partition's leader epoch, if the producer waits for replication. Call it just before the append: under a later
-    /// epoch, the batch's offsets may have been truncated and written again.
-    pub(super) fn epoch_to_commit(&self) -> Option<i32> {
-        self.awaits_replicas.then(|| self.partition.leader_epoch())
-    }
-
     pub(super) fn append(&self, header: &BatchHeader, body: &[IoSlice<'_>]) -> Result<Appended, JobError> {
-        let leader_epoch = self.epoch_to_commit();
-        let led = (&**self.partition, self.partition.leader_epoch());
+        let leader_epoch = self.partition.leader_epoch();
         let info = VerificationGuard::protect(self.guard.as_ref(), header, || {
             self.partition.append(header, body, (AppendOrigin::Client, -1), self.received_ms)
         })?;
-        self.appender.tails.offer(led, &info, header, body);
+        self.appender.tails.offer((&self.partition, leader_epoch), &info, header, body);
         Ok(Appended { info, size_bytes: header.size_bytes(), leader_epoch })
     }
 
     fn acknowledge(&self, Appended { info, size_bytes, leader_epoch }: &Appended) -> PartitionResponse {
         let metrics = &self.appender.telemetry.metrics;
         metrics.produced(&self.partition.traffic, self.header.record_count as u32, *size_bytes);
+        let is_acks_all = self.acks == ACKS_ALL;
+        let must_wait = is_acks_all || (self.acks != 0 && info.needs_flush);
         PartitionResponse {
             base_offset: info.first_offset,
             log_append_time_ms: info.log_append_time_ms,
             log_start_offset: info.log_start_offset.get(),
-            uncommitted: leader_epoch.map(|leader_epoch| Uncommitted {
+            uncommitted: must_wait.then(|| Uncommitted {
                 partition: Arc::clone(&self.partition),
                 last_offset: info.last_offset,
-                leader_epoch,
+                leader_epoch: *leader_epoch,
+                is_acks_all,
                 retry_duplicates: !self.header.has_producer_id(),
             }),
             ..PartitionResponse::code(ErrorCode::NONE)

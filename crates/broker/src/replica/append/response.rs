@@ -21,7 +21,7 @@ pub(crate) struct PartitionResponse {
     /// The property whose limit rejected the batch.
     pub(crate) limit: Option<&'static str>,
     pub(crate) record_errors: Vec<BatchIndexAndErrorMessage>,
-    /// The uncommitted batch, if the result is valid only once the in-sync replicas have that batch.
+    /// The uncommitted batch, if the result is valid only once the followers or the disk have that batch.
     pub(crate) uncommitted: Option<Uncommitted>,
 }
 

@@ -155,7 +155,7 @@ impl PendingBatch<'_> {
             recompressed = Some(turn.run(holder, extra_bytes as u64, recompress).await?);
         }
         let copying = self.partition.begin_copy().await;
-        let (now_ms, leader_epoch) = (now_ms(), self.epoch_to_commit());
+        let (now_ms, leader_epoch) = (now_ms(), self.partition.leader_epoch());
         // Closing a large spool file blocks the thread, as appending does, so both happen in `block_in_place`.
         let (header, appended) = block_in_place(|| {
             let (header, spool) = recompressed.unwrap_or((self.stamped(&summary, now_ms), spool));

@@ -1,4 +1,4 @@
-//! A batch that is in the leader's log, and whose producer waits for the in-sync replicas (acks=all).
+//! A batch that is in the leader's log, and whose producer waits for the in-sync replicas or for the disk.
 
 use std::sync::Arc;
 
@@ -6,23 +6,36 @@ use weir_protocol::messages::ErrorCode;
 
 use crate::replica::Partition;
 
-/// A batch that awaits replication. A duplicate of an idempotent batch also waits, because the original may not be
-/// replicated yet.
+/// A batch that awaits replication or a sync. A duplicate of an idempotent batch also waits, because the original may
+/// still be waiting.
 #[derive(Debug)]
 pub(crate) struct Uncommitted {
     pub(crate) partition: Arc<Partition>,
     pub(super) last_offset: i64,
     /// A leader epoch in which this broker led the partition and had the batch in its log.
     pub(super) leader_epoch: i32,
+    /// Whether the producer waits for the high watermark, and not only for the sync that `flush.messages` requires.
+    pub(super) is_acks_all: bool,
     /// Whether a retry would store the batch again, because it has no producer id.
-    pub(crate) retry_duplicates: bool,
+    pub(super) retry_duplicates: bool,
 }
 
 impl Uncommitted {
     /// Creates the pending result of a produced batch that this broker refused because it no longer leads the partition. Its
     /// outcome is always NOT_LEADER_OR_FOLLOWER.
     pub(crate) fn refused(partition: Arc<Partition>) -> Self {
-        Self { partition, last_offset: i64::MAX, leader_epoch: -1, retry_duplicates: false }
+        Self {
+            partition,
+            last_offset: i64::MAX,
+            leader_epoch: -1,
+            is_acks_all: true,
+            retry_duplicates: false,
+        }
+    }
+
+    /// Whether the batch would be stored twice if another broker took over before the response.
+    pub(crate) fn risks_duplicate(&self) -> bool {
+        self.retry_duplicates && self.partition.has_other_replicas()
     }
 
     /// The result to send to the producer, or `None` if it is not known yet and needs a further change of the partition.
@@ -30,8 +43,7 @@ impl Uncommitted {
         let partition = &self.partition;
         let Some(epoch) = partition.leading_epoch(-1).ok().filter(|_| !partition.is_out_of_service()) else {
             // A move to another log directory closes the partition within its leader epoch. What was committed by then stays so.
-            let was_committed = partition.is_paused()
-                && partition.high_watermark().get() > self.last_offset
+            let was_committed = partition.high_watermark().get() > self.last_offset
                 && partition.leader_epoch() == self.leader_epoch;
             return Some(if was_committed { ErrorCode::NONE } else { ErrorCode::NOT_LEADER_OR_FOLLOWER });
         };
@@ -42,6 +54,11 @@ impl Uncommitted {
             if !end.is_some_and(|(found, end)| found == self.leader_epoch && end > self.last_offset) {
                 return Some(ErrorCode::NOT_LEADER_OR_FOLLOWER);
             }
+        }
+        if partition.has_failed_to_sync(self.last_offset) {
+            return Some(ErrorCode::KAFKA_STORAGE_ERROR);
+        } else if !self.is_acks_all {
+            return (partition.log().acknowledgeable_end() > self.last_offset).then_some(ErrorCode::NONE);
         }
         let is_committed = partition.is_committed(self.last_offset, epoch);
         // Kafka waits for the ISR to recover. An early error frees the connection for other partitions, if its retry is harmless.
@@ -69,8 +86,14 @@ mod tests {
         let logs =
             LogManager::lock(&Disk::new(), &[root.to_path_buf()], &LogManagerConfig::default()).unwrap();
         let log = logs.get_or_create(&TopicPartition::new("t", 0), None, None, Arc::default(), 0).unwrap();
-        let partition = Arc::new(Partition::test_replica(log));
-        let batch = Uncommitted { partition, last_offset: 0, leader_epoch: 1, retry_duplicates: false };
+        let partition = Partition::test_replica(log);
+        let batch = Uncommitted {
+            partition,
+            last_offset: 0,
+            leader_epoch: 1,
+            is_acks_all: true,
+            retry_duplicates: false,
+        };
         apply(&batch, true, 1, &[1, 2], min_insync_replicas);
         append(&batch.partition);
         assert_eq!(batch.outcome(), None);

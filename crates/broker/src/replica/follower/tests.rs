@@ -49,7 +49,7 @@ impl Follower {
     fn follow(&self, index: i32) -> Assignment {
         let log =
             self.logs.get_or_create(&TopicPartition::new("t", index), None, None, Arc::default(), 0).unwrap();
-        let partition = Arc::new(Partition::test_replica(log));
+        let partition = Partition::test_replica(log);
         partition.set_leadership(Leadership { is_leader: false, epoch: EPOCH });
         Assignment { partition, leader: 1, leader_epoch: EPOCH, is_electable: false }
     }
@@ -307,7 +307,7 @@ fn no_fetch_offset_passes_a_batch_that_needs_a_sync() {
     let (mut session, now) = (session_of(&follower, 2), Instant::now());
     let assignment = session.get(key(0)).unwrap().assignment.clone();
     let log = assignment.partition.log();
-    log.set_config(Arc::new(LogConfig { flush_messages: 1, ..LogConfig::default() }));
+    log.set_config(Arc::new(LogConfig { flush_messages: Some(1), ..LogConfig::default() }));
     log.append_replicated(&batch(0, 2, 10), EPOCH, 0).unwrap();
 
     // The connection breaks between the append and its sync.

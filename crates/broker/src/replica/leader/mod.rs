@@ -4,7 +4,7 @@
 //! the second, so a deposed leader cannot move it.
 //!
 //! - Leaving the ISR: Once a second, the leader asks the controller to remove the followers that have lagged for
-//!   `replica.lag.time.max.ms`.
+//!   `replica.lag.time.max.ms`. If that leaves it alone, it first syncs the committed records.
 //! - Joining the ISR: A follower needs every committed record, and must be unfenced under the broker epoch with which it
 //!   fetches.
 //! - A refused ISR change: As in Kafka, the leader waits for the metadata that explains it, and the high watermark keeps
@@ -229,9 +229,13 @@ impl Partition {
         self.change_leader(|leader| leader.set_min_insync_replicas(min_insync_replicas));
     }
 
-    /// Publishes the leader's high watermark, and returns whether it has moved. The caller wakes the watchers.
+    /// Publishes the leader's high watermark, and requests the sync that it waits for. Returns whether it has moved; the caller
+    /// then wakes the watchers.
     fn advance(&self, state: &mut State) -> bool {
-        let moved = state.leader.as_mut().and_then(|leader| leader.advance(self.log().acknowledgeable_end()));
+        self.log().set_only_copy(state.leader.as_ref().is_some_and(Leader::is_alone));
+        let Some(leader) = &mut state.leader else { return false };
+        let moved = leader.advance(self.log().acknowledgeable_end());
+        self.request_sync();
         if let Some(high_watermark) = moved {
             self.log().advance_high_watermark(high_watermark);
             state.notify_followers(Urgency::Offsets);
@@ -257,24 +261,24 @@ impl Partition {
     }
 
     /// Updates the replication state after the leader has appended up to `next_offset`. Returns whether the high watermark
-    /// may have moved.
+    /// has moved.
     pub(super) fn replicate(&self, next_offset: i64) -> bool {
         let Some(mut state) = self.state() else {
-            self.log().advance_high_watermark(next_offset);
-            return true;
+            let has_moved = self.log().advance_high_watermark(next_offset);
+            self.request_sync();
+            return has_moved;
         };
         state.notify_followers(Urgency::Urgent);
         self.advance(&mut state)
     }
 
-    /// Publishes the high watermark after a sync, for which it may have waited. On a standalone server, the log has already
-    /// moved it.
-    pub(super) fn publish_sync(&self) {
-        if self.is_replicated() {
-            self.change_leader(|_| ());
-        } else {
-            self.watchers.wake();
-        }
+    /// Updates the high watermark and wakes all that waits for it, after a sync or a change of `flush.messages`.
+    pub(super) fn follow_disk(&self) {
+        match self.state() {
+            Some(mut state) => self.advance(&mut state),
+            None => self.replicate(0),
+        };
+        self.watchers.wake();
     }
 
     /// Notifies the followers' fetch sessions that this partition has changed.
@@ -314,6 +318,11 @@ impl Partition {
             replica_count,
             min_isr: effective_min_isr(state.min_insync_replicas, replica_count),
         }
+    }
+
+    /// Whether another broker could take over this partition.
+    pub(crate) fn has_other_replicas(&self) -> bool {
+        self.state().is_some_and(|state| state.replica_count > 1)
     }
 
     /// Whether the metadata lists this broker in the ISR.
@@ -378,6 +387,14 @@ impl Partition {
         Ok(has_proposed)
     }
 
+    #[cfg(test)]
+    pub(super) fn fetch_for_test(&self, replica_id: i32, fetch_offset: i64) {
+        let position = Position { replica_id, broker_epoch: -1, fetch_offset, log_start_offset: 0 };
+        self.change_leader(|leader| {
+            leader.fetched(position, self.moment(clock_ms(), 0), 0, || None).unwrap()
+        });
+    }
+
     /// See [`Leader::is_awaited`].
     fn awaits(&self, replica_id: i32) -> bool {
         self.look_at_leader(|leader| leader.is_awaited(replica_id, self.log_end_offset().get())) == Some(true)
@@ -398,9 +415,10 @@ impl Partition {
         has_proposal == Some(true)
     }
 
-    /// Returns the ISR change that this partition's leader proposes to the controller, if there is one.
+    /// Returns the ISR change that this partition's leader proposes to the controller, unless it awaits a sync.
     pub(crate) fn isr_proposal(&self) -> Option<Proposal> {
-        self.look_at_leader(|leader| leader.proposal().cloned()).flatten()
+        self.look_at_leader(|leader| leader.safe_proposal(self.log().acknowledgeable_end()).cloned())
+            .flatten()
     }
 
     /// Notes that the controller has refused the whole AlterPartition request that carried the ISR proposal `sent`.

@@ -13,13 +13,11 @@ use weir_protocol::records::{BatchBuilder, Codec};
 use weir_protocol::wire::Uuid;
 use weir_replication::leader::Follower;
 use weir_storage::disk::{Attempt, Disk, FaultHook, Op, Verdict};
-use weir_storage::faults::{EIO, Faults};
-use weir_storage::{LogConfig, LogManager, LogManagerConfig, TopicPartition};
+use weir_storage::{LogManager, LogManagerConfig, TopicPartition};
 
 use super::fetch::{FIRST_RESULTS, FollowerFetch, Leaders};
 use super::*;
 use crate::plan::{PARTITION_BYTES, REPLICA_BYTES};
-use crate::replica::disk::DiskQueues;
 use crate::replica::fetch_sessions::{Cached, Context, FetchSessions, SessionRequest, TopicKey, Wanted};
 use crate::replica::read::{FetchParams, FetchPlan, Sources};
 use crate::replica::throttle::ReplicationThrottles;
@@ -67,7 +65,7 @@ impl Fixture {
                 logs.get_or_create(&TopicPartition::new("t", index), None, None, Arc::default(), 0).unwrap();
             let partition = Partition::test_replica(log);
             elect(&partition, true, 0);
-            topic.put(index as usize, Some(Arc::new(partition)));
+            topic.put(index as usize, Some(partition));
         }
         let (topics, unlimited) = (Topics::default(), Budget::root("test", u64::MAX));
         topics.put(Arc::new(topic));
@@ -272,7 +270,7 @@ async fn a_last_stable_offset_that_moves_late_wakes_the_fetches() {
     let disk = Disk::with_hook(Arc::clone(&stall) as Arc<dyn FaultHook>);
     let logs = LogManager::lock(&disk, &[root.path().into()], &LogManagerConfig::default()).unwrap();
     let log = logs.get_or_create(&TopicPartition::new("t", 0), None, None, Arc::default(), 0).unwrap();
-    let partition = Arc::new(Partition::test_replica(log));
+    let partition = Partition::test_replica(log);
     elect(&partition, true, 0);
     let append = |partition: &Partition, mut batch: BatchBuilder| {
         batch.append(0, None, Some(b"value"), &[]).unwrap();
@@ -295,45 +293,6 @@ async fn a_last_stable_offset_that_moves_late_wakes_the_fetches() {
     writer.join().unwrap();
     tokio::time::timeout(Duration::from_secs(60), watch.changed()).await.unwrap();
     assert_eq!(partition.last_stable_offset().get(), 2);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_high_watermark_passes_a_batch_only_after_the_sync_that_it_needs() {
-    for is_standalone in [true, false] {
-        let (root, faults) = (tempfile::tempdir().unwrap(), Faults::new());
-        let disk = Disk::with_hook(Arc::new(faults.clone()));
-        let logs = LogManager::lock(&disk, &[root.path().into()], &LogManagerConfig::default()).unwrap();
-        let config = Arc::new(LogConfig { flush_messages: 1, ..LogConfig::default() });
-        let log = logs.get_or_create(&TopicPartition::new("t", 0), None, None, config, 0).unwrap();
-        let leadership = Leadership { is_leader: true, epoch: 0 };
-        let partition = Arc::new(if is_standalone {
-            Partition::new(Arc::clone(&log), DiskQueues::for_test(log.log_dir()), Arc::default(), leadership)
-        } else {
-            let (partition, replicas) = (Partition::test_replica(log), &[1]);
-            let state = PartitionState {
-                leader_epoch: 0,
-                partition_epoch: 0,
-                replicas,
-                isr: replicas,
-                is_recovering: false,
-            };
-            partition.apply(1, leadership, state, 1);
-            partition
-        });
-        let mut batch = BatchBuilder::new(Codec::None);
-        batch.append(0, None, Some(b"value"), &[]).unwrap();
-        let appended = partition.append_built(batch.build(), None, -1, 0).unwrap();
-        faults.fail(&[Op::Sync], ".log", EIO, 0);
-        partition.sync_if_needed(&appended, 0).await.unwrap_err();
-        assert_eq!(partition.high_watermark().get(), 0);
-
-        faults.lift();
-        let mut watch = Watch::default();
-        watch.add(Arc::clone(&partition));
-        partition.sync_if_needed(&appended, 5000).await.unwrap();
-        tokio::time::timeout(Duration::from_secs(60), watch.changed()).await.unwrap();
-        assert_eq!(partition.high_watermark().get(), 1);
-    }
 }
 
 #[test]

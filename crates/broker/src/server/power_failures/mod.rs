@@ -1,8 +1,8 @@
 //! Seeded runs of a whole standalone server whose power fails at any call to its disk, from the first formatting on.
 //!
 //! Clients create and delete topics, commit offsets and run transactions while the coordinators' logs are compacted. No startup
-//! may be refused, and topics always survive. With `log.flush.interval.messages=1`, so does everything else that was
-//! acknowledged; otherwise, the offsets that were flushed. A seed gives the steps, but not the schedule of the server's threads.
+//! may be refused, and topics always survive. At default settings, so does everything else that was
+//! acknowledged; with syncs switched off, the offsets that were flushed. A seed gives the steps, but not the schedule of the server's threads.
 
 mod process;
 mod requests;
@@ -152,14 +152,15 @@ impl Clients {
     }
 }
 
-fn simulate(is_synced: bool) {
+fn simulate(flush_messages: Option<i64>) {
+    let is_synced = flush_messages != Some(i64::MAX);
     let (mut power_failures, mut compactions, mut commits) = (0, 0, 0);
     for seed in weir_testkit::seeds(3) {
         // The simulated disk decides what is durable, so real syncs would only take time.
         let scratch = weir_testkit::memory_tempdir();
         let (mut seeds, disk) = (Rng::with_seed(seed), Arc::new(SimulatedDisk::new(scratch.path()).unwrap()));
-        let (dir, flush_messages) = (scratch.path().display(), if is_synced { 1 } else { i64::MAX });
-        let text = format!("{PROPERTIES}\nlog.dirs={dir}/logs\nlog.flush.interval.messages={flush_messages}");
+        let setting = flush_messages.map_or_default(|it| format!("log.flush.interval.messages={it}"));
+        let text = format!("{PROPERTIES}\nlog.dirs={}/logs\n{setting}", scratch.path().display());
         let config =
             BrokerConfig::from_properties(&PropertySet::parse(text.as_bytes()).unwrap()).unwrap().config;
         let (topics, offsets) = Default::default();
@@ -193,10 +194,15 @@ fn simulate(is_synced: bool) {
 
 #[test]
 fn with_a_sync_of_each_record_all_acknowledged_offsets_and_transactions_survive() {
-    simulate(true);
+    simulate(Some(1));
 }
 
 #[test]
-fn at_default_settings_topics_and_flushed_offsets_survive_and_no_transaction_hangs() {
-    simulate(false);
+fn at_default_settings_all_acknowledged_offsets_and_transactions_survive() {
+    simulate(None);
+}
+
+#[test]
+fn without_syncs_topics_and_flushed_offsets_survive_and_no_transaction_hangs() {
+    simulate(Some(i64::MAX));
 }

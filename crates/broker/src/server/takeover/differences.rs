@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use weir_metadata::controller::GROUP_VERSION;
-use weir_metadata::image::{MetadataImage, resource_type};
+use weir_metadata::image::{MetadataImage, TopicImage, resource_type};
 use weir_metadata::origin;
 use weir_metadata::properties::{
-    Aspect, BrokerConfig, NoteLevel, Release, Scope, differences_of_3_9, is_authentication_property, keys,
-    lookup, properties,
+    Aspect, BrokerConfig, NoteLevel, Release, Scope, TopicConfig, differences_of_3_9,
+    is_authentication_property, keys, lookup, properties,
 };
 use weir_protocol::messages::ApiKey;
 
@@ -23,6 +23,7 @@ pub(super) fn list(config: &BrokerConfig, image: &MetadataImage, report: &mut Re
     broker_configs(config, report);
     topic_configs(config, image, report);
     group_configs(config, image, report);
+    syncs(config, image, report);
     // Skip the remaining differences from Kafka if the node already runs weir, because they are already in effect.
     let Some(replaced) = origin::of_broker(image, config.node_id()) else { return };
     if replaced == Release::Kafka3_9 {
@@ -91,6 +92,24 @@ fn topic_configs(config: &BrokerConfig, image: &MetadataImage, report: &mut Repo
             "metrics",
             format!("no client metrics are collected for {}", abbreviated_list(subscriptions)),
         );
+    }
+}
+
+/// Names the topics whose acknowledgements will always wait for the disk. They do not under Kafka, nor under weir 0.7.0.
+fn syncs(config: &BrokerConfig, image: &MetadataImage, report: &mut Report) {
+    let is_affected = |topic: &TopicImage| {
+        topic.partitions().iter().any(|it| *it.replicas == [config.node_id()])
+            && TopicConfig::resolve(config, &image.configs().topic(topic.name())).flush_messages.is_none()
+    };
+    let names: Vec<&str> = image.topics().iter().filter(|it| is_affected(it)).map(|it| it.name()).collect();
+    if !names.is_empty() {
+        let text = format!(
+            "acks=all and consumers wait for a sync where a partition has no second replica in sync, as in {}; to \
+             acknowledge from the page cache, set log.flush.interval.messages={}",
+            abbreviated_list(names),
+            i64::MAX
+        );
+        report.warn("defaults", text);
     }
 }
 

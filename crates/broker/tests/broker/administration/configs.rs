@@ -235,15 +235,14 @@ fn resources_with_configs_are_listed_by_type() {
 }
 
 #[test]
-fn with_flush_messages_of_one_each_batch_is_synced_before_its_response() {
+fn a_batch_is_synced_before_its_response_unless_flush_messages_says_otherwise() {
     let server = Running::start("http.listener=127.0.0.1:0");
     let mut client = server.client();
-    client.create(&[("synced", 1, &[("flush.messages", "1")]), ("plain", 1, &[])]);
-    let syncs =
-        || server.metric("weir_storage_flushes_total") + server.metric("weir_storage_flushes_joined_total");
+    client.create(&[("synced", 1, &[]), ("plain", 1, &[("flush.messages", "100")])]);
+    let syncs = || server.metric("weir_storage_flushes_total");
     let before = syncs();
     client.produce("plain", 0, Codec::None, &[1, 2]);
-    assert_eq!(syncs(), before, "by default the response precedes the sync");
+    assert_eq!(syncs(), before);
     for batch in 1..=3 {
         client.produce("synced", 0, Codec::None, &[1, 2]);
         assert_eq!(syncs(), before + batch);

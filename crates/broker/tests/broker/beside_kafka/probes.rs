@@ -169,7 +169,7 @@ fn data(side: &mut Side, api: ApiKey, set: usize) -> bool {
             ask!(
                 side,
                 ProduceResponse,
-                ProduceRequest { acks: 1, timeout_ms: 30_000, topic_data: topic_data.clone() }
+                ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: topic_data.clone() }
             );
             let batch = with_header(&idempotent((1 << 40, 0), 0, 1), |header| header.set_transactional(true));
             for id in ["a", "b"] {

@@ -458,12 +458,12 @@ impl Client {
     }
 }
 
-/// A request that produces one batch, with acks=1.
+/// A request that produces one batch, with acks=all.
 pub(crate) fn produce_request(topic: &str, index: i32, batch: Vec<u8>) -> ProduceRequest {
     let data = PartitionProduceData { index, records: Some(batch), ..Default::default() };
     let topic_data =
         TopicProduceData { name: topic.to_string(), partition_data: vec![data], ..Default::default() };
-    ProduceRequest { acks: 1, timeout_ms: 1000, topic_data: vec![topic_data], ..Default::default() }
+    ProduceRequest { acks: -1, timeout_ms: 120_000, topic_data: vec![topic_data], ..Default::default() }
 }
 
 /// A request with its size and header, and `tail` after it.

@@ -25,7 +25,7 @@ pub(in crate::log) struct Offsets {
     /// If set, appends do not move the high watermark; replication advances it explicitly.
     is_high_watermark_manual: AtomicBool,
     /// The highest offset to which the high watermark was asked to advance. It gets there once the batches below that offset
-    /// have the sync that `flush.messages` requires.
+    /// await no sync.
     wanted_high_watermark: Mutex<i64>,
     /// The first offset of an open transaction.
     first_unstable: AtomicI64,

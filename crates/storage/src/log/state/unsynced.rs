@@ -20,6 +20,9 @@ pub(in crate::log) struct Unsynced {
     /// recovery point is below their end, and change under the writer's lock.
     awaited_start: AtomicI64,
     awaited_end: AtomicI64,
+    /// While both are set, every record awaits a sync.
+    is_only_copy: AtomicBool,
+    is_flush_messages_unset: AtomicBool,
     last_flush_ms: AtomicI64,
     /// No entry of a transaction index that may need a sync has its abort marker above this offset.
     last_abort: AtomicI64,
@@ -57,6 +60,8 @@ impl Unsynced {
             recovery_point: AtomicI64::new(recovery_point),
             awaited_start: AtomicI64::new(0),
             awaited_end: AtomicI64::new(0),
+            is_only_copy: AtomicBool::new(false),
+            is_flush_messages_unset: AtomicBool::new(false),
             last_flush_ms: AtomicI64::new(now_ms),
             last_abort: AtomicI64::new(log_end - 1),
             turns: Turns::default(),
@@ -88,14 +93,30 @@ impl Unsynced {
 
     /// Notes that the records at `offsets` must not be acknowledged before a sync. Call it before they become readable.
     pub(in crate::log) fn await_sync(&self, offsets: Range<i64>) {
-        if self.first_awaited().is_none() {
+        if self.first_required().is_none() {
             self.awaited_start.store(offsets.start, Ordering::Release);
         }
         self.awaited_end.store(offsets.end, Ordering::Release);
     }
 
-    /// The first offset that must not be acknowledged before a sync, if there is one. Load the log end before this.
+    pub(in crate::log) fn set_only_copy(&self, is_only_copy: bool) {
+        self.is_only_copy.store(is_only_copy, Ordering::Release);
+    }
+
+    pub(in crate::log) fn set_flush_messages_unset(&self, is_unset: bool) {
+        self.is_flush_messages_unset.store(is_unset, Ordering::Release);
+    }
+
+    /// The offset from which records must not be acknowledged before a sync, if there is one. Load the log end before this.
     pub(in crate::log) fn first_awaited(&self) -> Option<i64> {
+        if self.is_only_copy.load(Ordering::Acquire) && self.is_flush_messages_unset.load(Ordering::Acquire) {
+            return Some(self.recovery_point());
+        }
+        self.first_required()
+    }
+
+    /// The first record that lacks the sync that `flush.messages` requires.
+    pub(in crate::log) fn first_required(&self) -> Option<i64> {
         let (end, recovery_point) = (self.awaited_end.load(Ordering::Acquire), self.recovery_point());
         (recovery_point < end).then(|| self.awaited_start.load(Ordering::Acquire).max(recovery_point))
     }
@@ -130,7 +151,7 @@ impl Unsynced {
 
     /// Lowers the recovery point to `offset`, and returns its previous value.
     pub(in crate::log) fn lower_recovery_point(&self, offset: i64) -> i64 {
-        let is_awaited = self.first_awaited().is_some_and(|first| first < offset);
+        let is_awaited = self.first_required().is_some_and(|first| first < offset);
         self.awaited_end.fetch_min(if is_awaited { offset } else { 0 }, Ordering::AcqRel);
         self.recovery_point.fetch_min(offset, Ordering::AcqRel)
     }

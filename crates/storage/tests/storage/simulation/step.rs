@@ -9,7 +9,7 @@ pub(super) struct Settings {
     pub(super) is_tiered: bool,
     /// Whether the log belongs to a cluster member.
     pub(super) is_replica: bool,
-    pub(super) flush_messages: i64,
+    pub(super) flush_messages: Option<i64>,
     segment_bytes: u32,
 }
 
@@ -20,7 +20,7 @@ impl Settings {
             is_compacted: kind < 2,
             is_tiered: kind == 2,
             is_replica: random.bool(),
-            flush_messages: [1, 5, i64::MAX, i64::MAX][random.usize(..4)],
+            flush_messages: [Some(1), Some(5), Some(i64::MAX), None][random.usize(..4)],
             segment_bytes: [700, 2000][random.usize(..2)],
         }
     }

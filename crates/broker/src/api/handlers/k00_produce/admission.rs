@@ -11,7 +11,7 @@ use super::request::ProduceParams;
 use crate::api::transactional::verify;
 use crate::broker::Broker;
 use crate::replica::append::pause::Producing;
-use crate::replica::append::{PartitionResponse, PendingBatch, Sequenced};
+use crate::replica::append::{ACKS_ALL, PartitionResponse, PendingBatch, Sequenced};
 use crate::replica::{Partition, Topic, VerificationGuard};
 
 /// First version whose clients may send zstd (KIP-110).
@@ -53,8 +53,7 @@ impl<'a> Admission<'a> {
         self.check_size(settings.config.max_message_bytes)?;
         let header = peek_header(frame).await?;
         self.check_header(&header)?;
-        let awaits_replicas = self.broker.role.is_member() && self.params.acks == -1;
-        if awaits_replicas {
+        if self.params.acks == ACKS_ALL {
             check_min_isr(&partition, settings.config.min_insync_replicas)?;
         }
         let guard = self.verify_transaction(&partition, &header).await?;
@@ -62,7 +61,7 @@ impl<'a> Admission<'a> {
             self.check_order(&partition, &header).await?;
         }
         let appender = &self.broker.replicas.appender;
-        Ok(PendingBatch::new(appender, settings, partition, header, guard, awaits_replicas))
+        Ok(PendingBatch::new(appender, settings, partition, header, guard, self.params.acks))
     }
 
     /// Returns the partition if this broker leads it. Waits while it switches to another log directory.

@@ -34,7 +34,7 @@ pub(super) struct ResponseWriter<'a> {
     /// `None` if the client wants no response (acks=0).
     out: Option<GrowingResponse>,
     first_error: Option<ErrorCode>,
-    delayed: Option<&'a mut DelayedProduce>,
+    delayed: &'a mut DelayedProduce,
     /// Once the response holds a lease, the client must keep sending its request.
     owes_progress: Option<HoldGuard>,
 }
@@ -44,11 +44,9 @@ impl<'a> ResponseWriter<'a> {
         replies: &'a Budget,
         context: &'a RequestContext,
         params: &ProduceParams,
-        mut delayed: Option<&'a mut DelayedProduce>,
+        delayed: &'a mut DelayedProduce,
     ) -> Result<Self, EncodeError> {
-        if let Some(delayed) = &mut delayed {
-            delayed.set_timeout(params.timeout_ms);
-        }
+        delayed.set_timeout(params.timeout_ms);
         let flexible = ApiKey::Produce.is_flexible(context.version);
         let mut out = (params.acks != 0).then(|| GrowingResponse::new(context.header()));
         if let Some(out) = &mut out {
@@ -77,15 +75,13 @@ impl<'a> ResponseWriter<'a> {
         put_array_len(out, self.flexible, Some(count))
     }
 
-    /// Ensures that the response can wait for the replication of one more batch, before that is appended.
+    /// Ensures that the response can wait for one more batch, before that is appended.
     pub(super) async fn prepare_for_batch(&mut self) -> Result<(), ConnectionError> {
         if self.owes_progress.is_none() && self.out.as_ref().is_some_and(GrowingResponse::is_leased) {
             self.owes_progress = Some(self.context.connection.holds(Holding::ProduceResponses));
         }
-        if let Some(delayed) = &mut self.delayed
-            && delayed.is_full()
-        {
-            Box::pin(delayed.grow(self.replies)).await?;
+        if self.delayed.is_full() {
+            Box::pin(self.delayed.grow(self.replies)).await?;
         }
         Ok(())
     }
@@ -102,8 +98,8 @@ impl<'a> ResponseWriter<'a> {
         let Some(out) = &mut self.out else { return Ok(()) };
         out.reserve(self.replies, encoded_bytes(&result)).await?;
         encode_partition(out, self.context.version, index, result)?;
-        if let (Some(batch), Some(delayed)) = (awaited, &mut self.delayed) {
-            delayed.push(batch, out.last_error_field());
+        if let Some(batch) = awaited {
+            self.delayed.push(batch, out.last_error_field());
         }
         Ok(())
     }
@@ -111,9 +107,8 @@ impl<'a> ResponseWriter<'a> {
     /// Gives `result` its final error code, or else returns the batch that the response must wait for.
     fn settle(&self, result: &mut PartitionResponse) -> Option<Uncommitted> {
         let batch = result.uncommitted.take()?;
-        let can_wait = self.delayed.is_some() && self.out.is_some();
         match batch.outcome() {
-            None | Some(ErrorCode::NOT_LEADER_OR_FOLLOWER) if can_wait => Some(batch),
+            None | Some(ErrorCode::NOT_LEADER_OR_FOLLOWER) if self.out.is_some() => Some(batch),
             outcome => {
                 result.error_code = outcome.unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR);
                 None

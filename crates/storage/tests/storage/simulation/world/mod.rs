@@ -178,7 +178,9 @@ impl World {
 
     fn check_high_watermark(&self, log: &Log) -> Result<(), String> {
         let (visible, synced) = (log.high_watermark().get(), self.model.synced_end);
-        let is_early = visible - synced >= self.metadata.settings.flush_messages;
+        let settings = &self.metadata.settings;
+        let most_unsynced = settings.flush_messages.or((!settings.is_replica).then_some(1));
+        let is_early = most_unsynced.is_some_and(|most| visible - synced >= most);
         require!(!is_early, "the high watermark {visible} passes a batch that needs a sync, at {synced}");
         let is_late = visible < log.recovery_point().get();
         require!(!is_late, "the high watermark {visible} is below the recovery point");
@@ -279,7 +281,7 @@ impl World {
             return Err("a new batch counts as a duplicate".into());
         }
         self.model.written_end = entry.next_offset();
-        if appended.needs_flush && syncs {
+        if log.awaits_sync() && syncs {
             log.flush_to(entry.next_offset(), NOW)?;
             self.model.note_synced(entry.next_offset());
         }
