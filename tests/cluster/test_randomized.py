@@ -7,7 +7,7 @@ import pytest
 from weirtest.cluster import KAFKA_3, KAFKA_4, WEIR
 from weirtest.kit import Test as Context
 from weirtest.kit import check
-from weirtest.randomized.deployment import COMBINED
+from weirtest.randomized.deployment import COMBINED, STANDALONE
 from weirtest.randomized.run import Case, run
 
 pytestmark = [pytest.mark.jvm, pytest.mark.root]
@@ -24,6 +24,12 @@ def expect_no_anomaly(test: Context, case: Case) -> None:
 def test_a_fixed_seed(test: Context, seed: int, version: str) -> None:
     """Without group members, which test_chaos.py has: one has stalled for an unknown reason (tests/randomized-testing.md)."""
     expect_no_anomaly(test, Case(seed, WEIR, version, rounds=1, has_members=False))
+
+
+@pytest.mark.seconds(40)
+@pytest.mark.parametrize("kind", [STANDALONE, WEIR])
+def test_power_failures(test: Context, kind: str) -> None:
+    expect_no_anomaly(test, Case(test.seed, kind, KAFKA_4, rounds=6 if test.full else 1, loses_power=True))
 
 
 @pytest.mark.full

@@ -30,6 +30,8 @@ KAFKA_VERSIONS = ("4.4.0", "3.9.2")
 
 # Some tests write records of long ago, which retention would take from them when a round of it falls among them.
 NO_RETENTION = {"log.initial.task.delay.ms": "86400000"}
+# Kafka's default. With it, weir too acknowledges writes from the page cache.
+NO_SYNCS = {"log.flush.interval.messages": str(2**63 - 1)}
 # What kafka-run-class.sh passes when nobody says otherwise.
 JVM_PERFORMANCE = ["-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35",
                    "-XX:+ExplicitGCInvokesConcurrent", "-Djava.awt.headless=true"]

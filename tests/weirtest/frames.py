@@ -244,15 +244,15 @@ class Client:
             self.close()
             raise Unanswered(f"{api}: {e}") from None
 
-    def receive(self, api):
-        """The response to the last request."""
+    def receive(self, api, later=0):
+        """The response to the last request, or to the one after which so many `later` ones were sent."""
         _, _, flexible, _, response = APIS[api]
         try:
             reader = Reader(self._read(struct.unpack(">i", self._read(4))[0]))
         except OSError as e:
             self.close()
             raise Unanswered(f"{api}: {e}") from None
-        if reader.int(">i") != self.count:
+        if reader.int(">i") != self.count - later:
             raise ValueError(f"{api}: the answer to another request")
         if flexible:
             reader.tags()

@@ -35,6 +35,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--limit", type=int, default=WAIT, metavar="SECONDS", help=f"the time to recover (default: {WAIT})")
     parser.add_argument("--no-members", action="store_true", help="omit the librdkafka group members")
     parser.add_argument("--all-features", action="store_true", help="give each seed share and streams load, and a move between directories")
+    parser.add_argument("--power", action="store_true", help="let one machine at a time lose its power; a standalone server always does")
     parser.add_argument("--report", type=Path, help="append a line of JSON for each seed to this file")
     return parser.parse_args()
 
@@ -77,7 +78,7 @@ def main() -> int:
         if time.monotonic() - began > 60 * options.minutes:
             break
         case = Case(seed, options.brokers, options.version, options.rounds, options.steps, options.limit, not options.no_members,
-                    options.all_features)
+                    options.all_features, options.power)
         outcome = run_isolated(case, keeps_logs=True)
         print(f"seed {seed}: {'FAILED' if outcome.failure else 'passed'} after {len(outcome.applied)} steps in {outcome.seconds:.0f} s", flush=True)
         if options.report:

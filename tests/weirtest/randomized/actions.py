@@ -14,7 +14,7 @@ from weirtest.load import PARTITIONS
 from weirtest.messages import kafka
 from weirtest.randomized.clients import Clients
 from weirtest.randomized.deployment import MAX_PARTITIONS, Deployment
-from weirtest.randomized.schedule import OFFSETS, PLAIN, RECREATED, TRIMMED
+from weirtest.randomized.schedule import COMPACTED, OFFSETS, PLAIN, RECREATED, TRIMMED
 from weirtest.randomized.views import View, coordinator_index, current_view
 from weirtest.tiered import LATEST
 
@@ -91,6 +91,10 @@ class Actions:
         They stay in its index, so a broker could not register after the topic's deletion."""
         led = self._led_topics() | ({RECREATED: False} if self.cluster.version == KAFKA_4 else {})
         return sum(self.cluster.configure(topic, "min.insync.replicas", count) for topic in topics if led.get(topic)) > 0
+
+    def set_policy(self, policy: str) -> bool:
+        """The topic has no retention, so only compaction removes its records."""
+        return self.cluster.configure(COMPACTED, "cleanup.policy", policy)
 
     def set_retention(self, topic: str, retention_ms: int) -> bool:
         self.history.deletions.append(Deletion(topic))

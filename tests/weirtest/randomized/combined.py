@@ -7,7 +7,8 @@ import time
 
 from weirtest.randomized.faults import Faults
 
-OF_ONE_NODE = ("kill", "terminate", "pause", "recover", "swap", "wipe", "lose_power", "fill_disk", "fail_disk", "remove_directory", "slow_disk")
+OF_ONE_NODE = ("kill", "terminate", "pause", "recover", "swap", "wipe", "lose_power", "crash", "fill_disk", "fail_disk", "remove_directory",
+               "slow_disk")
 
 
 class CombinedFaults(Faults):

@@ -14,8 +14,8 @@ from weirtest.node import Node
 from weirtest.randomized.disk import Disk
 from weirtest.randomized.schedule import COMPACTED, INTERNAL, OFFSETS, PLAIN, RECREATED, TIERED, TRANSACTIONS, TRIMMED, Layout
 
-MIXED, COMBINED = "mixed", "combined"
-KINDS = {WEIR: [WEIR] * 3, JVM: [JVM] * 3, MIXED: [WEIR, JVM, WEIR], COMBINED: [WEIR] * 3}
+MIXED, COMBINED, STANDALONE = "mixed", "combined", "standalone"
+KINDS = {WEIR: [WEIR] * 3, JVM: [JVM] * 3, MIXED: [WEIR, JVM, WEIR], COMBINED: [WEIR] * 3, STANDALONE: []}
 BARRIER, TOPIC_RESOURCE = "barrier", 2
 BUDGET_MIB, MAX_PARTITIONS, COORDINATOR_PARTITIONS = 48, 60, 3
 UPGRADES = [("metadata.version", 24), ("eligible.leader.replicas.version", 1), ("transaction.version", 2), ("group.version", 1),
@@ -52,16 +52,19 @@ class Deployment(Cluster):
         self.session_s, self._barriers = 4 if kind == WEIR else 9, itertools.count(1 << 40)
         self.upgrades = list(UPGRADES) if layout.old_features and version == KAFKA_4 else []
         session = {"broker.session.timeout.ms": 1000 * self.session_s}
-        # Kafka 4 cannot load the LocalTieredStorage of 3.9.
-        tiering = TIERING | {"rsm.config.dir": self.store.dir} if JVM not in KINDS[kind] or version == KAFKA_3 else {}
+        tiering = self._tiering() if JVM not in KINDS[kind] or version == KAFKA_3 else {}
         super().__init__(test, KINDS[kind], version, 0 if kind == COMBINED else layout.controllers, proxies=True, budget_mib=BUDGET_MIB,
                          properties=tiering | PROPERTIES | session,
                          controller_properties={**MIN_ISR, **session, "remote.log.storage.system.enable": "true"},
                          features={"metadata.version": 21} if self.upgrades else None, prepare=lambda _: self._add_disks(images))
-        self.create_topic([[1, 2, 3]], name=BARRIER)
+        self.create_topic([list(self.brokers)], name=BARRIER)
         for topic, config in (TOPIC_CONFIGS | ({} if tiering else {TIERED: ROLLING})).items():
             count = PARTITIONS if topic == PLAIN else COORDINATOR_PARTITIONS if topic in INTERNAL else 3
             self.create_topic(self.spread(count, layout.replicas[topic]), MIN_ISR | config, topic)
+
+    def _tiering(self) -> dict[str, object]:
+        """Kafka 4 cannot load this store, which is the LocalTieredStorage of 3.9."""
+        return TIERING | {"rsm.config.dir": self.store.dir}
 
     def _add_disks(self, images: Path) -> None:
         for node in self.brokers.values():
@@ -84,7 +87,7 @@ class Deployment(Cluster):
             return not errors_in(self.admin(api, **fields))
         return False
 
-    def configure(self, topic: str, name: str, value: int) -> bool:
+    def configure(self, topic: str, name: str, value: int | str) -> bool:
         resource = {"type": TOPIC_RESOURCE, "name": topic, "configs": [{"name": name, "op": 0, "value": str(value)}]}
         return self.request("IncrementalAlterConfigs", resources=[resource], validate=False)
 

@@ -11,7 +11,7 @@ from weirtest.node import Node
 from weirtest.randomized.actions import FILLER
 from weirtest.randomized.deployment import MIXED, Deployment
 from weirtest.randomized.disk import Disk, set_blocked
-from weirtest.randomized.schedule import CONTROLLERS
+from weirtest.randomized.schedule import CONTROLLERS, STARTING, STOPPING
 from weirtest.randomized.views import View, current_view
 
 # A broker that is cut off cannot hand over its partitions.
@@ -124,6 +124,20 @@ class Faults:
         if not self._retire(node_id):
             return "kill"
         for disk in self.cluster.disks[node_id]:
+            disk.lose_power()
+        return True
+
+    def crash(self, node_id: int, moment: str, seconds: float, loses_power: bool) -> bool:
+        """Kills a broker while it is serving, or so many seconds into its shutdown or into a startup after kill -9."""
+        node = self.cluster[node_id]
+        if moment == STARTING:
+            self.kill(node_id)
+            node.launch()
+        elif moment == STOPPING:
+            self.terminate(node_id)
+        time.sleep(seconds)
+        self.kill(node_id)
+        for disk in self.cluster.disks[node_id] if loses_power else ():
             disk.lose_power()
         return True
 

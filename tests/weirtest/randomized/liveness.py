@@ -17,7 +17,8 @@ def check_replicated(view: View) -> list[str]:
 def check_writable(view: View, written_s: dict[Partition, float], errors: dict[Partition, int], since_s: float) -> list[str]:
     """No topic needs more than two in-sync replicas."""
     return [f"unwritable: {key} gives error {errors.get(key)} and is {it}" for key, it in view.items()
-            if key.topic in TOPICS and len(it["isr"]) >= 2 and written_s.get(key, 0) < since_s]
+            if key.topic in TOPICS and it["leader"] != -1 and len(it["isr"]) >= min(2, len(it["replicas"]))
+            and written_s.get(key, 0) < since_s]
 
 
 class Liveness:

@@ -9,16 +9,17 @@ from dataclasses import dataclass, field
 
 from weirtest import history, jvm
 from weirtest.kit import WAIT, Test
-from weirtest.randomized import disk
+from weirtest.randomized import disk, power
 from weirtest.randomized.actions import Actions
 from weirtest.randomized.audit import Audit, Check
 from weirtest.randomized.clients import Clients
 from weirtest.randomized.combined import CombinedFaults
-from weirtest.randomized.deployment import COMBINED, Deployment
+from weirtest.randomized.deployment import COMBINED, STANDALONE, Deployment
 from weirtest.randomized.exhaustion import Exhaustion
 from weirtest.randomized.faults import Faults
 from weirtest.randomized.liveness import Liveness
-from weirtest.randomized.schedule import Step, generate
+from weirtest.randomized.schedule import Layout, Step, generate
+from weirtest.randomized.standalone import Standalone, StandaloneFaults
 
 
 @dataclass(frozen=True)
@@ -33,15 +34,22 @@ class Case:
     limit_s: int = WAIT
     has_members: bool = True
     has_all_features: bool = False
+    loses_power: bool = False
+
+    def schedule(self) -> tuple[Layout, list[Step]]:
+        if self.loses_power or self.brokers == STANDALONE:
+            return power.generate(self.seed, self.rounds, self.brokers == STANDALONE)
+        return generate(self.seed, self.rounds, self.has_all_features)
 
     def steps(self) -> list[Step]:
-        return [it for it in generate(self.seed, self.rounds, self.has_all_features)[1] if self.only is None or it.number in self.only]
+        return [it for it in self.schedule()[1] if self.only is None or it.number in self.only]
 
     def __str__(self) -> str:
         steps = self.steps()
         command = f"tests/randomized.sh --seed {self.seed} --brokers {self.brokers} --version {self.version} --rounds {self.rounds}"
         command += "" if self.has_members else " --no-members"
         command += " --all-features" if self.has_all_features else ""
+        command += " --power" if self.loses_power else ""
         return "\n".join([f"{command} --steps {','.join(str(it.number) for it in steps)}", *map(str, steps)])
 
 
@@ -59,9 +67,9 @@ class Outcome:
 def run(test: Test, case: Case) -> Outcome:
     """Needs a process of its own, whose end stops the clients and releases the disks."""
     disk.use_private_mounts()
-    outcome, layout = Outcome(), generate(case.seed, case.rounds, case.has_all_features)[0]
+    outcome, layout, deploy = Outcome(), case.schedule()[0], Standalone if case.brokers == STANDALONE else Deployment
     try:
-        with jvm.metadata_home(test.scratch) as images, Deployment(test, case.brokers, case.version, layout, images) as cluster:
+        with jvm.metadata_home(test.scratch) as images, deploy(test, case.brokers, case.version, layout, images) as cluster:
             Operator(cluster, case, outcome).run()
     except AssertionError as error:
         outcome.failure = str(error) or traceback.format_exc()
@@ -71,7 +79,8 @@ def run(test: Test, case: Case) -> Outcome:
 class Operator:
     def __init__(self, cluster: Deployment, case: Case, outcome: Outcome) -> None:
         self.cluster, self.case, self.outcome, self.clients = cluster, case, outcome, Clients(cluster, case.seed, case.has_members)
-        self.faults, self.actions = (CombinedFaults if cluster.kind == COMBINED else Faults)(cluster), Actions(cluster, self.clients)
+        self.faults = {COMBINED: CombinedFaults, STANDALONE: StandaloneFaults}.get(cluster.kind, Faults)(cluster)
+        self.actions = Actions(cluster, self.clients)
         self.exhaustion = Exhaustion(self.faults, self.actions)
 
     def run(self) -> None:

@@ -9,6 +9,7 @@ BROKERS = (1, 2, 3)
 PLAIN, COMPACTED, TIERED, TRIMMED, RECREATED = TOPICS = ("plain", "compacted", "tiered", "trimmed", "recreated")
 OFFSETS, TRANSACTIONS = INTERNAL = ("__consumer_offsets", "__transaction_state")
 CONTROLLERS = "controllers"
+SERVING, STOPPING, STARTING = "serving", "stopping", "starting"
 # Longer than the brokers' 30 s timeouts.
 LONG_OUTAGE_S = 36
 FIRST_LINK, FIRST_MOVE, FIRST_EXHAUSTION, REMEDIES = 700, 800, 900, ("retention", "records", "topic")
