@@ -22,7 +22,7 @@ from weirtest.kit import equal, wait_until
 from weirtest.wire import Wire
 
 GATE, KAFKA = paired.Gate(2, goal=3), "kafka-4.4.0"
-PROPERTIES = {"log.cleaner.backoff.ms": 100, "log.segment.delete.delay.ms": 0, **brokers.NO_RETENTION}
+PROPERTIES = {"log.cleaner.backoff.ms": 100, "log.segment.delete.delay.ms": 0, **brokers.NO_RETENTION, **brokers.NO_SYNCS}
 RECORDS_PER_BATCH, VALUE_BYTES, HOUR_MS = 150, 100, 3_600_000
 # With the default ratio, a pass that starts before the last segment is synced would leave that one dirty.
 TOPIC = {"segment.bytes": 64 << 20, "segment.ms": HOUR_MS, "min.cleanable.dirty.ratio": 0}

@@ -302,7 +302,7 @@ def main() -> int:
     with contextlib.ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="weir-client-bench-")))
         commands = {client: build(client, directory) for client in (CLIENTS if loads else memory_peers)}
-        broker = brokers.Broker(options.broker, directory / "broker", {"log.segment.delete.delay.ms": "500"}, budget="256MiB")
+        broker = brokers.Broker(options.broker, directory / "broker", {"log.segment.delete.delay.ms": "500", **brokers.NO_SYNCS}, budget="256MiB")
         stack.callback(broker.kill)
         if loads:
             with contextlib.ExitStack() as running:

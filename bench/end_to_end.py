@@ -2,7 +2,7 @@
 """Measures records per broker CPU-second, and the latency from send to poll, with Kafka's Java clients at default settings.
 
 One producer writes records of 1 KiB at a fixed rate, and two groups follow each topic. Every broker has clients of its own, and the
-brokers take turns. Kafka's JIT compiler time is not counted."""
+brokers take turns. Neither syncs, and Kafka's JIT compiler time is not counted."""
 
 import argparse
 import contextlib
@@ -40,8 +40,8 @@ LOADS = {"tailing": Load(1, 16, 1, 10_000), "wide": Load(10, 100, 5, 1_000)}
 
 
 @contextlib.contextmanager
-def running(name: str, load: Load) -> Iterator[Turn]:
-    with brokers.shared(name, budget="64MiB", java_options=["-XX:-UseDynamicNumberOfCompilerThreads"]) as broker:
+def running(name: str, load: Load, properties: dict[str, str]) -> Iterator[Turn]:
+    with brokers.shared(name, properties, budget="64MiB", java_options=["-XX:-UseDynamicNumberOfCompilerThreads"]) as broker:
         for number in range(load.topics):
             measure.make_topic(broker.bootstrap, f"t{number}", load.partitions_per_topic)
         command = [*brokers.DIE_WITH_PARENT, *brokers.java_command("4.4.0", heap="1g"), Path(__file__).parent / "clients" / "EndToEnd.java",
@@ -65,13 +65,14 @@ def floor_turn(load: Load, seconds: float) -> dict[str, float]:
     return {"rate": result["batches"] * records / result["cpu_seconds"], paired.COMPILING: 0}
 
 
+def measured(turn: Turn, load: Load, seconds: float) -> paired.Figures:
+    with page_supply.supplied(page_supply.AHEAD_BYTES + int(seconds * load.records_per_second) * 2048):
+        return turn(seconds)
+
+
 def measure_load(title: str, gates: dict[str, Gate], options: argparse.Namespace) -> Results:
     """`gates` has the gate of each peer."""
     load = LOADS[title]
-
-    def measured(turn: Turn) -> paired.Figures:
-        with page_supply.supplied(page_supply.AHEAD_BYTES + int(options.seconds * load.records_per_second) * 2048):
-            return turn(options.seconds)
 
     def compare(results: Results) -> list[Comparison]:
         return [results.compare(f"{title}, weir / {peer}", "rate", "weir", peer, gate) for peer, gate in gates.items()]
@@ -79,9 +80,9 @@ def measure_load(title: str, gates: dict[str, Gate], options: argparse.Namespace
     with contextlib.ExitStack() as stack:
         turns = {}
         for name in ("weir", *gates):
-            turn = functools.partial(floor_turn, load) if name == FLOOR else stack.enter_context(running(name, load))
+            turn = functools.partial(floor_turn, load) if name == FLOOR else stack.enter_context(running(name, load, brokers.NO_SYNCS))
             turn(options.warm_up if name == KAFKA else options.warm_up / 9)
-            turns[name] = functools.partial(measured, turn)
+            turns[name] = functools.partial(measured, turn, load, options.seconds)
         return paired.take(turns, paired.limits_of(options), compare, warm_share=paired.WARM_SHARE if KAFKA in gates else None)
 
 

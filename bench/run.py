@@ -76,7 +76,7 @@ class Contender:
         self.note("start", {"rss": rss_anon(self.broker.pid), "seconds": self.broker.start_seconds})
 
     def start(self, directory, budget):
-        settings = {"log.segment.delete.delay.ms": "500", "num.partitions": str(PARTITIONS)}
+        settings = {"log.segment.delete.delay.ms": "500", "num.partitions": str(PARTITIONS), **measure.brokers.NO_SYNCS}
         return measure.brokers.Broker(self.kind, directory, settings, budget=budget if self.kind == "weir" else None)
 
     def note(self, load, values):

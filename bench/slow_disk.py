@@ -123,7 +123,8 @@ def running(kind: str) -> Iterator[Callable[[int, float], Figures]]:
     with tempfile.TemporaryDirectory(prefix="weir-slow-disk-") as name, Volume(Path(name, "volume"), 2048, read_ms=8) as volume:
         broker = brokers.Broker(kind, name, {
             "log.dirs": f"{volume.path}/logs,{name}/other", "metadata.log.dir": f"{name}/metadata", "offsets.topic.num.partitions": 1,
-            "num.network.threads": 40, "num.io.threads": 40, "log.segment.bytes": 64 * MIB, **brokers.NO_RETENTION})
+            "num.network.threads": 40, "num.io.threads": 40, "log.segment.bytes": 64 * MIB, **brokers.NO_RETENTION,
+            **brokers.NO_SYNCS})
         try:
             prepare(broker, volume)
             yield functools.partial(measure_load, broker, volume)

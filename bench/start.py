@@ -125,7 +125,7 @@ def contender(kind, partitions, options, directory, report):
         # What is above the topics' own: the offsets topic and those of the load.
         overrides.setdefault("max.partitions", str(partitions + 100))
     print(f"{kind}: {partitions} partitions", flush=True)
-    broker = measure.brokers.Broker(kind, directory, overrides, budget=size(options.budget), nofile=20000 if kind == "weir" else None)
+    broker = measure.brokers.Broker(kind, directory, measure.brokers.NO_SYNCS | overrides, budget=size(options.budget), nofile=20000 if kind == "weir" else None)
     result = {"broker": kind, "partitions": partitions}
     report.append(result)
     try:

@@ -28,7 +28,7 @@ import page_supply
 import paired
 from paired import Figures, Gate, Limits, Results
 from weirtest import batches, jvm, plugins, records, stores
-from weirtest.brokers import Broker
+from weirtest.brokers import NO_SYNCS, Broker
 from weirtest.kit import wait_until
 from weirtest.proxy import Proxy
 from weirtest.tiered import QUICK, produce_all, tiered_topic
@@ -73,7 +73,7 @@ def on_directory(kind: str, directory: Path, more: dict[str, Any] | None = None,
             "rsm.config.dir": directory / "store",
             **FOR_KAFKA,
         }
-    return Broker(kind, directory, {**QUICK, **INTERVALS, **settings, **(more or {})}, heap="3g", budget=budget, prefix=prefix)
+    return Broker(kind, directory, {**QUICK, **INTERVALS, **NO_SYNCS, **settings, **(more or {})}, heap="3g", budget=budget, prefix=prefix)
 
 
 def from_directory(directory: Path, segment_mib: int, limits: Limits) -> Results:

@@ -34,7 +34,7 @@ class Contender:
 
     def __init__(self, kind: str, directory: Path) -> None:
         self.kind, listeners = kind, Listeners(directory, SSL="SSL")
-        settings = listeners.properties() | {"ssl.cipher.suites": SUITE, "log.segment.delete.delay.ms": "100"}
+        settings = listeners.properties() | {"ssl.cipher.suites": SUITE, "log.segment.delete.delay.ms": "100"} | measure.brokers.NO_SYNCS
         self.broker = measure.brokers.Broker(kind, directory, settings, budget="64MiB", ports=listeners.ports)
         self.client = ["--bootstrap", listeners.addresses["SSL"], "--set", "security.protocol=SSL",
                        "--set", f"ssl.ca.location={listeners.authority.certificate}"]

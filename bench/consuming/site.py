@@ -35,7 +35,7 @@ class Site:
 
     @functools.cached_property
     def broker(self) -> Any:
-        settings = {"log.segment.delete.delay.ms": "500", "group.initial.rebalance.delay.ms": "3000"}
+        settings = {"log.segment.delete.delay.ms": "500", "group.initial.rebalance.delay.ms": "3000", **brokers.NO_SYNCS}
         broker = brokers.Broker("weir", self.directory / "broker", settings, budget="256MiB")
         self.stack.callback(broker.kill)
 

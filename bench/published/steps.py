@@ -29,6 +29,7 @@ STEPS = {
     "run-tuned": Step(2, "the tuned Kafka", f"run.py --contenders {TUNED_KAFKA} --quick --only producer --pieces 1 --warm-seconds 0"),
     "end-to-end": Step(7, "the broker's speed", "end_to_end.py --check --packaged --warm-up 60 --max-seconds 120"),
     "cargo-install": Step(3, "`cargo install`", "end_to_end.py --check --only tailing --warm-up 60 --max-seconds 60", is_plain=True),
+    "durability": Step(12, "syncs", "durability.py --check --max-seconds 60", is_plain=True),
     "run": Step(12, "the broker's speed", "run.py --gates --quick --warm-seconds 120 --max-seconds 60"),
     "replication": Step(9, "the broker's speed", "replication.py --check --only speed --warm-up 180 --warm-seconds 240 --max-seconds 240"),
     "replay": Step(10, "the incident", "replay.py --without-agent"),

@@ -16,6 +16,7 @@ SHORT = {
     "run-tuned": (120, ""),
     "end-to-end": (60, f"{ONE_TURN} --warm-up 2 --seconds 0.5"),
     "cargo-install": (30, f"{ONE_TURN} --warm-up 2 --seconds 0.5"),
+    "durability": (150, f"{ONE_TURN} --warm-up 2 --seconds 0.3"),
     "run": (180, f"{ONE_TURN} --pieces 1"),
     "replication": (90, f"{ONE_TURN} --warm-up 1 --seconds 0.3 --pace 0.2 --touch-mib 64"),
     "replay": (220, "--short"),
