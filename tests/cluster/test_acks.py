@@ -11,6 +11,7 @@ from weirtest import frames, wire
 from weirtest.cluster import JVM, MIB, WEIR, Cluster
 from weirtest.kit import check, equal, wait_until
 from weirtest.messages import kafka
+from weirtest.syncs import HOLD, Syncs
 
 pytestmark = pytest.mark.jvm
 
@@ -283,3 +284,19 @@ def test_acks_waiting_producers_do_not_starve_replication(test):
         equal(results, [(0, offset) for offset in range(len(clients) * MAX_RESPONSES)], "all responses")
         wait_until(lambda: used(leader, "streams") == 0, "all leases are returned")
         test.prove(f"a partition replicates while {count:.0f} requests wait for another; {cluster.peaks()}")
+
+
+@pytest.mark.seconds(15)
+def test_a_reassignment_to_one_replica_waits_for_its_sync(test):
+    syncs = Syncs(test, "/moved-0/0")
+    with Cluster(test, (WEIR, WEIR), prepare=lambda it: setattr(it[2], "prefix", syncs.prefix)) as cluster:
+        topic = cluster.create_topic([[1]], name="moved")
+        equal(wire.Wire(cluster[1].bootstrap).produce(topic, 0, wire.batch([b"x"])), (0, 0), "the batch")
+        syncs.set(HOLD)
+        cluster.reassign(topic, 0, [2], wait=False)
+        wait_until(lambda: any(it.stat().st_size for it in cluster[2].data.glob("moved-0/*.log")), "the batch is copied")
+        time.sleep(2)
+        equal(cluster.wait_partition(topic)["isr"], [1], "the ISR before the sync")
+        syncs.set(0)
+        cluster.wait_partition(topic, 0, lambda it: it["replicas"] == [2], "the end of the reassignment")
+        test.prove("the only synced copy is not deleted before the new one is synced")

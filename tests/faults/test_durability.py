@@ -4,8 +4,9 @@ import select
 import time
 
 import pytest
+from confluent_kafka import Producer
 
-from weirtest import brokers, wire
+from weirtest import brokers, log_dirs, wire
 from weirtest.kit import check, equal, wait_until
 from weirtest.syncs import FAIL, HOLD, Syncs
 from weirtest.weir import SLOW_DISK, Weir, admin, preloaded, read_all, topic_of
@@ -14,9 +15,9 @@ EACH_BATCH = {"log.flush.interval.messages": "1"}
 FLUSHES = "kafka_log_logflushstats_logflushrateandtimems_count"
 
 
-def produce(client, topic, indexes, acks=-1):
+def produce(client, topic, indexes, acks=-1, timeout_ms=120_000):
     partitions = [{"index": index, "records": wire.batch([b"x"])} for index in indexes]
-    client.send("Produce", transactional_id=None, acks=acks, timeout_ms=120_000, topics=[{"name": topic, "partitions": partitions}])
+    client.send("Produce", transactional_id=None, acks=acks, timeout_ms=timeout_ms, topics=[{"name": topic, "partitions": partitions}])
 
 
 @pytest.mark.parametrize("settings, acks", [({}, -1), (EACH_BATCH, -1), (EACH_BATCH, 1)], ids=["default", "each-batch", "each-batch-acks-1"])
@@ -86,6 +87,73 @@ def test_acks_1_does_not_wait_but_consumers_and_commits_do(test):
     equal({it.receive("OffsetCommit")["topics"][0]["partitions"][0]["error"] for it in committers}, {0}, "the commits' errors")
     wait_until(lambda: client.offsets([(topic, 0)], -1)[topic, 0] == 1, "the record is visible")
     test.prove("no client sees a record or an offset that is not synced")
+
+
+def held_batch(test, timeout_ms=120_000, **settings):
+    """A server whose syncs of one topic are held, and a client whose batch for that topic is appended."""
+    syncs = Syncs(test, "/held-0/")
+    server = syncs.server(test, **settings)
+    client = server.wire()
+    equal([client.create_topic("held"), client.produce("held", 0, wire.batch([b"x"]))], [0, (0, 0)], "the first batch")
+    syncs.set(HOLD)
+    produce(client, "held", [0], timeout_ms=timeout_ms)
+    wait_until(lambda: len(wire.batches(next(test.scratch.glob("**/held-0/*.log")).read_bytes())) == 2, "the batch is appended")
+    return syncs, server, client
+
+
+def is_acknowledged_only_after_sync(syncs, client):
+    equal(select.select([client.socket], [], [], 0.2)[0], [], "responses before the sync")
+    syncs.set(0)
+    equal(client.receive("Produce")["topics"][0]["partitions"][0]["error"], 0, "the response after the sync")
+
+
+def test_a_batch_still_awaits_its_sync_when_flush_messages_becomes_1(test):
+    syncs, server, client = held_batch(test, timeout_ms=0)
+    equal(server.wire().alter("held", {"flush.messages": 1})[0], 0, "the change")
+    is_acknowledged_only_after_sync(syncs, client)
+    test.prove("neither the change nor a timeout of 0 ends the wait")
+
+
+def test_a_shutdown_responds_to_the_batches_that_it_keeps(test):
+    syncs, server, client = held_batch(test)
+    server.process.terminate()
+    server.said_soon("stopping")
+    is_acknowledged_only_after_sync(syncs, client)
+    server.stop()
+    test.prove("the producer needs no retry, which would store the batch twice")
+
+
+@pytest.mark.seconds(4)
+def test_a_move_responds_to_the_batches_that_it_keeps(test):
+    directories = [test.scratch / "a", test.scratch / "b"]
+    syncs, server, client = held_batch(test, **{"log.dirs": ",".join(map(str, directories))})
+    target = next(it for it in directories if not (it / "held-0").exists())
+    equal(log_dirs.alter(server, target, "held"), 0, "AlterReplicaLogDirs")
+    wait_until(lambda: server.wire().offset_for("held", 0, -1)[0] != 0, "the switch begins")
+    is_acknowledged_only_after_sync(syncs, client)
+    wait_until(lambda: server.wire().offset_for("held", 0, -1) == (0, 2), "the moved log has the batch")
+    test.prove("a sync that outlasts the pause of the producers causes no retry")
+
+
+@pytest.mark.seconds(4)
+def test_a_slow_sync_delays_no_other_transactions_abort(test):
+    syncs = Syncs(test, "/held-0/")
+    server = syncs.server(test, **{"transaction.abort.timed.out.transaction.cleanup.interval.ms": "100"})
+    client, producers = server.wire(), []
+    for n, topic in enumerate(["held"] * 4 + ["healthy"]):
+        client.create_topic(topic)
+        producers.append(Producer({"bootstrap.servers": server.bootstrap, "transactional.id": str(n), "transaction.timeout.ms": 2000}))
+        producers[-1].init_transactions()
+        producers[-1].list_topics(topic)
+    for producer, topic in zip(producers, ["held"] * 4 + ["healthy"], strict=True):
+        producer.begin_transaction()
+        producer.produce(topic, b"x")
+        producer.flush()
+    syncs.set(HOLD)
+    # Each held marker would take its timeout of 10 s first.
+    wait_until(lambda: client.fetch("healthy", 0, 0)[2] == 2, "the healthy partition's abort", timeout=30)
+    syncs.set(0)
+    test.prove("a timed-out transaction is aborted while the markers of four others await a sync")
 
 
 def test_syncs_switched_off(test):

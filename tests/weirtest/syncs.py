@@ -9,6 +9,7 @@ SOURCE = r"""
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <unistd.h>
 
 /* SYNC_CONTROL names a file: empty or missing, or milliseconds to wait, or -1 to fail, or -2 to wait until it changes. */
@@ -24,9 +25,15 @@ static int control(void) {
     return value;
 }
 
+static int is_chosen(int fd) {
+    char link[32], path[4096] = "";
+    snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+    return readlink(link, path, sizeof path - 1) > 0 && strstr(path, getenv("SYNC_PATH"));
+}
+
 static int sync_with(const char *name, int fd) {
-    int value;
-    while ((value = control()) == -2) usleep(1000);
+    int value = 0;
+    while (is_chosen(fd) && (value = control()) == -2) usleep(1000);
     if (value < 0) { errno = EIO; return -1; }
     int (*real)(int) = (int (*)(int))dlsym(RTLD_NEXT, name);
     return real(fd);
@@ -39,11 +46,11 @@ FAIL, HOLD = -1, -2
 
 
 class Syncs:
-    """`prefix` runs a command with the library."""
+    """`prefix` runs a command with the library. It affects the files whose path contains `path`."""
 
-    def __init__(self, test: Test) -> None:
+    def __init__(self, test: Test, path: str = "/") -> None:
         self.file = test.scratch / "control"
-        self.prefix = preloaded(test, SOURCE, SYNC_CONTROL=self.file)
+        self.prefix = preloaded(test, SOURCE, SYNC_CONTROL=self.file, SYNC_PATH=path)
         self.set(0)
 
     def set(self, value: int) -> None:

@@ -16,6 +16,7 @@
 mod header;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Instant;
 
@@ -196,6 +197,9 @@ impl Requests<'_> {
 
     /// Only a Produce request may be read while earlier ones wait for replication or a sync.
     async fn await_earlier_responses(&mut self, header: &Header) {
+        if header.api.key == ApiKey::Produce && self.broker.lifecycle.is_draining.load(Ordering::Relaxed) {
+            return std::future::pending().await;
+        }
         if self.pipeline.is_busy() && (header.api.key != ApiKey::Produce || self.pipeline.is_late()) {
             self.pipeline.drain().await;
         }

@@ -219,6 +219,8 @@ pub(crate) struct Lifecycle {
     /// Whether the server is shutting down. Background work holds the read lock while it changes logs, so shutdown waits for
     /// that work when it sets this flag.
     pub(crate) is_stopping: RwLock<bool>,
+    /// Whether the shutdown waits for the produce requests in progress. No further one is read.
+    pub(crate) is_draining: AtomicBool,
     /// Records that an essential component of the server has failed.
     pub(crate) failure: Arc<Failure>,
     pub(crate) watchdog: Watchdog,

@@ -93,6 +93,9 @@ pub(super) async fn watch(broker: Arc<Broker>, mut probes: Vec<Probe>) {
                 };
                 tracing::warn!(dir = %path, property, "requests no longer wait for a hung log directory");
                 dir.set_timed_out(true);
+                // Requests that await a sync learn of the timeout only when they are woken.
+                let partitions = broker.replicas.topics.all().into_iter().flat_map(|it| it.partitions());
+                partitions.filter(|it| it.disk.dir().is_timed_out()).for_each(|it| it.wake());
             }
             hung.extend(is_hung.then(|| format!("the disk of {path} has not responded for {seconds} s")));
             if silence >= timeout && dir.is_online() && broker.role.is_member() {

@@ -86,6 +86,8 @@ pub use self::ownership::ownership_warnings;
 pub use self::sole_voter::SoleVoter;
 pub use self::tiering::check_remote_store;
 
+/// Longest wait at shutdown for the responses to the produce requests in progress.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest wait for connections to end at shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -154,6 +156,9 @@ impl Server {
             member.hand_over().await;
         }
         progress::begin("closing the connections");
+        // A producer without an id would store a batch twice if it got no response for it.
+        broker.lifecycle.is_draining.store(true, Ordering::Relaxed);
+        wait_while(DRAIN_TIMEOUT, || broker.memory.budgets.streams.used() > 0).await;
         self.http.detach();
         for task in &self.tasks {
             task.abort();
@@ -164,7 +169,6 @@ impl Server {
         broker.coordinators.groups.stop();
         broker.coordinators.share_states.stop();
         broker.network.registry.close_all();
-        let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
         let is_busy = || {
             broker.network.registry.count() > 0
                 || broker.coordinators.groups.is_writing()
@@ -172,9 +176,7 @@ impl Server {
                 || broker.coordinators.share_states.is_writing()
                 || broker.replicas.share_leaders.close_all()
         };
-        while is_busy() && Instant::now() < deadline {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        wait_while(SHUTDOWN_TIMEOUT, is_busy).await;
         if let Some(remote) = &broker.replicas.remote {
             remote.reads.stop();
         }
@@ -211,5 +213,12 @@ impl Server {
         metadata_closed?;
         tracing::info!("stopped");
         Ok(())
+    }
+}
+
+async fn wait_while(timeout: Duration, is_busy: impl Fn() -> bool) {
+    let deadline = Instant::now() + timeout;
+    while is_busy() && Instant::now() < deadline {
+        tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

@@ -386,6 +386,7 @@ impl Recovered {
             telemetry,
             lifecycle: Lifecycle {
                 is_stopping: false.into(),
+                is_draining: false.into(),
                 failure,
                 watchdog,
                 controller_process: controller,

@@ -269,7 +269,7 @@ impl Log {
         if config.compact {
             self.integrity.mark_compacted();
         }
-        self.unsynced.set_flush_messages_unset(config.flush_messages.is_none());
+        self.unsynced.follow_config(&config);
         *self.config.write() = config;
     }
 

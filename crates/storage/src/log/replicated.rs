@@ -25,8 +25,7 @@ use crate::sync::rank::WRITER;
 pub struct Replicated {
     /// Bytes of the batches that were appended.
     pub size_bytes: usize,
-    /// Whether the append reached `flush.messages`. If so, [`Log::flush`] must be called before the follower's next fetch
-    /// acknowledges the appended batches.
+    /// The batches await a sync, so the follower must flush before its next fetch acknowledges them.
     pub needs_flush: bool,
 }
 
@@ -161,7 +160,7 @@ impl Log {
 
     pub(super) fn end_replicated(&self, size_bytes: usize, now_ms: i64) -> Replicated {
         self.shared.producer_ids.evict_above_cap(now_ms);
-        Replicated { size_bytes, needs_flush: self.needs_flush() }
+        Replicated { size_bytes, needs_flush: self.awaits_sync() }
     }
 
     /// Appends as many of the verified `batches` as fit in one segment, and returns their size in bytes.

@@ -27,6 +27,8 @@ pub(super) const BATCH_BYTES: usize = size_of::<Batch>() + 4 * size_of::<usize>(
 /// How often a delayed Produce response that holds memory of the `replies` budget checks whether other requests need that
 /// memory.
 const CHECK_MEMORY_EVERY: Duration = Duration::from_millis(250);
+/// The shortest timeout for a batch of a partition with one replica. Kafka does not wait there, so clients may send a timeout of 0.
+const SHORTEST_SYNC_WAIT: Duration = Duration::from_secs(5);
 
 struct Batch {
     uncommitted: Uncommitted,
@@ -94,6 +96,9 @@ impl DelayedProduce {
 
     /// Adds a batch whose outcome goes into `error_field` of the response.
     pub(in crate::api) fn push(&mut self, uncommitted: Uncommitted, error_field: ErrorField) {
+        if self.timeout < SHORTEST_SYNC_WAIT && !uncommitted.partition.has_other_replicas() {
+            self.timeout = SHORTEST_SYNC_WAIT;
+        }
         self.batches.push(Batch { uncommitted, error_field });
     }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use weir_budget::Holder;
 use weir_coordinator::transaction::{Markers, Partitions};
 
 use super::{TransactionCoordinator, Transactions};
@@ -13,6 +14,8 @@ use crate::runtime::scheduling::yield_now;
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 /// The retry interval in a cluster, where markers fail with every leader change.
 const RETRY_IN_CLUSTER_EVERY: Duration = Duration::from_millis(200);
+/// The memory for a task that delivers markers, with one write in progress.
+const TASK_BYTES: u64 = 4096;
 
 /// Transaction markers taken from a coordinator shard for delivery. Dropping this value reports the result to the shard, so
 /// a cancelled request loses no marker.
@@ -78,6 +81,26 @@ impl Transactions {
         });
     }
 
+    /// Delivers a standalone server's markers in a task, so that the sync of a slow disk delays no other transaction. Returns
+    /// false if there is no memory to spare for that.
+    fn spawn_local_delivery(
+        self: &Arc<Self>,
+        slot: &Arc<Slot<TransactionCoordinator>>,
+        id: &Arc<str>,
+    ) -> bool {
+        let work = &self.services.work;
+        if self.coordinator.remote.is_some() || !work.stays_within(TASK_BYTES, work.limit() / 4) {
+            return false;
+        }
+        let Ok(lease) = work.try_lease(TASK_BYTES, Holder::new("transaction", 0)) else { return false };
+        let (transactions, slot, id) = (Arc::clone(self), Arc::clone(slot), Arc::clone(id));
+        tokio::spawn(async move {
+            while transactions.deliver(&slot, &id).await {}
+            drop(lease);
+        });
+        true
+    }
+
     /// Delivers the markers that no request is delivering. Never returns.
     pub(crate) async fn deliver_all(self: &Arc<Self>) {
         let pause = if self.coordinator.remote.is_some() { RETRY_IN_CLUSTER_EVERY } else { RETRY_EVERY };
@@ -85,7 +108,7 @@ impl Transactions {
             for slot in self.all() {
                 let mut after: Option<Arc<str>> = None;
                 while let Some(id) = self.look(&slot, |shard| shard.next_unfinished(after.as_deref())) {
-                    if !self.deliver(&slot, &id).await {
+                    if self.spawn_local_delivery(&slot, &id) || !self.deliver(&slot, &id).await {
                         after = Some(id);
                     }
                     yield_now().await;

@@ -43,9 +43,15 @@ impl Uncommitted {
         let partition = &self.partition;
         let Some(epoch) = partition.leading_epoch(-1).ok().filter(|_| !partition.is_out_of_service()) else {
             // A move to another log directory closes the partition within its leader epoch. What was committed by then stays so.
-            let was_committed = partition.high_watermark().get() > self.last_offset
-                && partition.leader_epoch() == self.leader_epoch;
-            return Some(if was_committed { ErrorCode::NONE } else { ErrorCode::NOT_LEADER_OR_FOLLOWER });
+            // On a standalone server, that includes what the move itself syncs.
+            let may_sync = !partition.is_replicated()
+                && !partition.is_out_of_service()
+                && !partition.has_failed_to_sync(self.last_offset);
+            let is_kept = partition.leader_epoch() == self.leader_epoch;
+            if is_kept && partition.high_watermark().get() > self.last_offset {
+                return Some(ErrorCode::NONE);
+            }
+            return (!(is_kept && may_sync)).then_some(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         };
         if epoch != self.leader_epoch {
             // A reassignment raises the leader epoch without changing the leader. But this broker may instead have followed

@@ -74,6 +74,8 @@ struct State {
     replica_count: u16,
     isr_size: u16,
     is_in_isr: bool,
+    /// Whether a reassignment keeps only this replica. The controller deletes the others as soon as this one is in sync.
+    is_sole_target: bool,
 }
 
 impl State {
@@ -140,6 +142,10 @@ impl Partition {
             isr: &image.isr,
             is_recovering: image.leader_recovery_state != 0,
         };
+        if let Some(mut state) = self.state() {
+            let kept = image.replicas.iter().filter(|id| !image.removing_replicas.contains(id));
+            state.is_sole_target = !image.removing_replicas.is_empty() && kept.eq([&node_id]);
+        }
         self.apply(node_id, leadership, state, min_insync_replicas);
     }
 
@@ -232,9 +238,8 @@ impl Partition {
     /// Publishes the leader's high watermark, and requests the sync that it waits for. Returns whether it has moved; the caller
     /// then wakes the watchers.
     fn advance(&self, state: &mut State) -> bool {
-        self.log().set_only_copy(state.leader.as_ref().is_some_and(Leader::is_alone));
-        let Some(leader) = &mut state.leader else { return false };
-        let moved = leader.advance(self.log().acknowledgeable_end());
+        self.log().set_only_copy(state.is_sole_target || state.leader.as_ref().is_some_and(Leader::is_alone));
+        let moved = state.leader.as_mut().and_then(|leader| leader.advance(self.log().acknowledgeable_end()));
         self.request_sync();
         if let Some(high_watermark) = moved {
             self.log().advance_high_watermark(high_watermark);

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
+use crate::config::LogConfig;
 use crate::error::StorageError;
 use crate::sync::rank::{self, Held, SYNC_TURN};
 use crate::sync::{AtomicBool, AtomicI64, AtomicU64, Condvar, Mutex};
@@ -22,7 +23,7 @@ pub(in crate::log) struct Unsynced {
     awaited_end: AtomicI64,
     /// While both are set, every record awaits a sync.
     is_only_copy: AtomicBool,
-    is_flush_messages_unset: AtomicBool,
+    syncs_only_copy: AtomicBool,
     last_flush_ms: AtomicI64,
     /// No entry of a transaction index that may need a sync has its abort marker above this offset.
     last_abort: AtomicI64,
@@ -61,7 +62,7 @@ impl Unsynced {
             awaited_start: AtomicI64::new(0),
             awaited_end: AtomicI64::new(0),
             is_only_copy: AtomicBool::new(false),
-            is_flush_messages_unset: AtomicBool::new(false),
+            syncs_only_copy: AtomicBool::new(false),
             last_flush_ms: AtomicI64::new(now_ms),
             last_abort: AtomicI64::new(log_end - 1),
             turns: Turns::default(),
@@ -103,13 +104,14 @@ impl Unsynced {
         self.is_only_copy.store(is_only_copy, Ordering::Release);
     }
 
-    pub(in crate::log) fn set_flush_messages_unset(&self, is_unset: bool) {
-        self.is_flush_messages_unset.store(is_unset, Ordering::Release);
+    /// `flush.messages=1` counts as unset here, so that a change between the two releases no batch that awaits a sync.
+    pub(in crate::log) fn follow_config(&self, config: &LogConfig) {
+        self.syncs_only_copy.store(config.flush_messages.is_none_or(|most| most <= 1), Ordering::Release);
     }
 
     /// The offset from which records must not be acknowledged before a sync, if there is one. Load the log end before this.
     pub(in crate::log) fn first_awaited(&self) -> Option<i64> {
-        if self.is_only_copy.load(Ordering::Acquire) && self.is_flush_messages_unset.load(Ordering::Acquire) {
+        if self.is_only_copy.load(Ordering::Acquire) && self.syncs_only_copy.load(Ordering::Acquire) {
             return Some(self.recovery_point());
         }
         self.first_required()
