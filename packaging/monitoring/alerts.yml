@@ -50,7 +50,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} evicts producers that may still retry'
-          description: Their retries are no longer deduplicated. Raise memory.budget.bytes, or reuse producers.
+          description: Their retries are refused. Raise memory.budget.bytes, or reuse producers.
   - name: weir-availability
     rules:
       - alert: WeirDown

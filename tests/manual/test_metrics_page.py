@@ -59,7 +59,7 @@ def with_a_tiered_topic(test):
 
 
 def after_an_eviction(test):
-    server = Weir(test, "eviction", budget="20MiB")
+    server = Weir(test, "eviction", budget="20MiB", overrides={"producer.id.expiration.ms": 1})
     after_some_requests(server)
     client, producer_ids = server.wire(), itertools.count()
 

@@ -1,4 +1,4 @@
-"""Idempotent producers come and go without locking out new ones, and their state fits the budget during recovery."""
+"""Idempotent producers come and go, no retry is stored twice when their memory is full, and their state fits the budget during recovery."""
 
 import time
 
@@ -6,20 +6,19 @@ import pytest
 
 from weirtest import frames
 from weirtest.batches import build, now_ms
-from weirtest.budgeted import Server, create, produce_to_all
+from weirtest.budgeted import Server, create, each_partition, partitions_of, produce_to_all
 from weirtest.kit import equal
+
+NOT_ENOUGH_REPLICAS = 19
 
 
 def first_batch(client):
     return build([b"job"], producer=(*client.new_producer(), 0))
 
 
-@pytest.mark.parametrize("budget, count, width", [
-    pytest.param(None, 600, 32, id="600_short_lived_on_32_partitions"),
-    pytest.param(32, 3000, 100, id="300000_entries_in_32_mib", marks=pytest.mark.seconds(15)),
-])
-def test_short_lived(test, budget, count, width):
-    with Server(test, budget) as server:
+def test_short_lived(test):
+    count, width = 600, 32
+    with Server(test, None) as server:
         client = server.wire()
         jobs, steady, producer = create(client, "jobs", width), create(client, "steady"), client.new_producer()
         for n in range(count):
@@ -31,6 +30,26 @@ def test_short_lived(test, budget, count, width):
         produce_to_all(client, steady, tick, count - 1)
         produce_to_all(client, jobs, first_batch(client), count)
         test.prove("no producer is refused and every retry of a steady one is deduplicated, also after kill -9")
+
+
+def test_a_flood_is_refused_and_evicts_no_producer_that_may_retry(test):
+    with Server(test, 32) as server:
+        client = server.wire()
+        jobs, orders, producer = create(client, "jobs", 100), create(client, "orders"), client.new_producer()
+        payment = build([b"pay"], producer=(*producer, 0))
+        produce_to_all(client, orders, payment, 0)
+
+        def errors():
+            topics = each_partition(["jobs"], len(jobs), records=first_batch(client))
+            return {it["error"] for it in partitions_of(client.call("Produce", transactional_id=None, acks=1, timeout_ms=120_000, topics=topics))}
+        equal(next(it for it in (errors() for _ in range(3000)) if it != {0}) - {0}, {NOT_ENOUGH_REPLICAS}, "the errors of new producers")
+        server.said_soon("producers that may still retry do not fit")
+        produce_to_all(client, orders, payment, 0)
+        client = server.crash()
+        errors()
+        produce_to_all(client, orders, payment, 0)
+        produce_to_all(client, orders, build([b"next"], producer=(*producer, 1)), 1)
+        test.prove("new producers get a retriable error; an existing one is deduplicated and goes on, also after kill -9")
 
 
 @pytest.mark.seconds(8)
@@ -60,4 +79,5 @@ def test_recovery(test, age_ms):
             segment.writelines(frames.batch([b"job"], began + n, (10**6 + n, 0, 0), n, epoch=0) for n in range(count))
         client = server.crash()
         equal(client.offset_for("jobs", 0, -1), (0, count), "log end")
-        produce_to_all(client, jobs, first_batch(client), count)
+        # The newest of the recent producers wrote five minutes ago, so all that fit may still retry.
+        equal(client.produce(*jobs[0], first_batch(client)), (NOT_ENOUGH_REPLICAS, -1) if age_ms < 3_600_000 else (0, count), "a new producer")

@@ -143,13 +143,16 @@ pub enum StorageError {
         /// A description of what is wrong with the batch's header.
         reason: String,
     },
-    /// The number of producer ids that this process remembers has reached its limit.
-    #[error("cannot add a producer id to {topic_partition}: the limit of {limit} producer ids is reached")]
+    /// The number of producer ids that this process remembers has reached its cap, or their memory is full.
+    #[error("cannot add a producer id to {topic_partition}: {}", limit.map_or_else(
+        || "the producers that may still retry do not fit in memory".to_owned(),
+        |limit| format!("the limit of {limit} producer ids is reached"),
+    ))]
     TooManyProducerIds {
         /// The partition on which a new producer id was refused.
         topic_partition: TopicPartition,
-        /// The maximum number of producer ids in all logs together.
-        limit: usize,
+        /// The maximum number of producer ids in all logs together, or `None` if memory is the limit.
+        limit: Option<usize>,
     },
     /// The active segment is full, and `max.segments` allows no new segment.
     #[error("cannot roll a full segment of {topic_partition}: max.segments = {limit} is reached")]

@@ -1,7 +1,7 @@
 //! Frees memory before it runs out, by evicting idle state from the shared memory pool.
 //!
 //! Once state passes 3/4 of its limit, fetch sessions that have been idle for 2 minutes and producer entries that have
-//! been idle for 5 minutes are evicted.
+//! been idle for 10 minutes are evicted.
 //!
 //! Apart from the groups' own members and offsets, no one kind of state can take the memory for new groups:
 //!
@@ -14,12 +14,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use weir_storage::ProducerIdQuota;
+
 use crate::broker::Broker;
 use crate::runtime::now_ms;
 use crate::runtime::task::block_in_place;
 
-/// A producer that has been idle this long has no retry left with the default delivery timeout of Java or librdkafka.
-const PRODUCER_IDLE_MS: i64 = 5 * 60 * 1000;
 const EVICT_IDS_EVERY: Duration = Duration::from_millis(250);
 /// Reclaiming group memory visits all groups, so it then pauses for this multiple of the time that it took.
 const RECLAIM_GROUPS_EVERY: (Duration, u32) = (Duration::from_secs(2), 50);
@@ -36,7 +36,8 @@ pub(super) fn reclaim_idle_state(broker: &Broker) {
     if excess > 0 {
         broker.replicas.fetch_sessions.evict_idle(Instant::now());
         released = pool.state_used.saturating_sub(broker.memory.budgets.pool.report().state_used);
-        released += broker.replicas.logs.shared().producer_ids.reclaim(excess, PRODUCER_IDLE_MS, now_ms());
+        released +=
+            broker.replicas.logs.shared().producer_ids.reclaim(excess, ProducerIdQuota::RETRY_MS, now_ms());
     }
     broker.memory.budgets.eviction_is_exhausted.store(released < excess, Ordering::Relaxed);
 }

@@ -121,17 +121,27 @@ impl Telemetry {
             .collect()
     }
 
+    /// Degrades `/health` for a minute, because records could not be read or sent.
+    pub(crate) fn read_failed(&self, error: &impl std::fmt::Display) {
+        self.problems.set_for("local_reads", error, Duration::from_secs(60));
+    }
+
     /// Logs that `action` failed on a partition, unless the client caused it.
     pub(crate) fn storage_failed(&self, action: &str, partition: &TopicPartition, error: &StorageError) {
         let limit = match error {
-            StorageError::TooManyProducerIds { .. } => Some(keys::MAX_PRODUCER_IDS.name),
+            StorageError::TooManyProducerIds { limit: Some(_), .. } => Some(keys::MAX_PRODUCER_IDS.name),
             StorageError::TooManySegments { .. } => Some(keys::MAX_SEGMENTS.name),
-            StorageError::SegmentMemoryExhausted { .. } => Some(keys::MEMORY_BUDGET_BYTES.name),
+            StorageError::TooManyProducerIds { .. } | StorageError::SegmentMemoryExhausted { .. } => {
+                Some(keys::MEMORY_BUDGET_BYTES.name)
+            }
             _ => None,
         };
         if let Some(property) = limit {
             self.state_refused(property, error);
             return;
+        }
+        if action == "read" && matches!(error, StorageError::Io { .. }) {
+            self.read_failed(error);
         }
         let ours = error.is_disk_failure()
             || matches!(error, StorageError::CorruptBatch { .. } | StorageError::SegmentGap { .. });

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
@@ -10,16 +11,32 @@ const MAX_REASON_BYTES: usize = 1024;
 
 /// The server's current health problems. Each kind of problem has at most one reason, so their number is bounded.
 #[derive(Debug, Default)]
-pub(crate) struct Problems(Mutex<BTreeMap<&'static str, String>>);
+pub(crate) struct Problems(Mutex<BTreeMap<&'static str, Problem>>);
+
+#[derive(Debug)]
+struct Problem {
+    reason: String,
+    /// When the problem ends, unless it is reported again.
+    until: Option<Instant>,
+}
 
 impl Problems {
     /// Records a health problem of this kind, or replaces the reason of an existing one. Returns whether the problem is new,
     /// so that the caller can log it once.
     pub(crate) fn set(&self, kind: &'static str, reason: impl Display) -> bool {
+        self.insert(kind, reason, None)
+    }
+
+    /// Records a failure whose end nobody observes. It is a problem for `duration`.
+    pub(crate) fn set_for(&self, kind: &'static str, reason: impl Display, duration: Duration) {
+        self.insert(kind, reason, Some(Instant::now() + duration));
+    }
+
+    fn insert(&self, kind: &'static str, reason: impl Display, until: Option<Instant>) -> bool {
         let mut reason = reason.to_string();
         reason.truncate(reason.floor_char_boundary(MAX_REASON_BYTES));
         reason.shrink_to_fit();
-        self.0.lock().insert(kind, reason).is_none()
+        self.0.lock().insert(kind, Problem { reason, until }).is_none()
     }
 
     /// Clears the health problem of this kind. Returns whether there was one.
@@ -29,7 +46,9 @@ impl Problems {
 
     /// Returns a map from the kind of each current problem of the broker to the message that explains it.
     pub(crate) fn current(&self) -> BTreeMap<&'static str, String> {
-        self.0.lock().clone()
+        let (problems, now) = (self.0.lock(), Instant::now());
+        let current = problems.iter().filter(|(_, it)| it.until.is_none_or(|until| now < until));
+        current.map(|(kind, it)| (*kind, it.reason.clone())).collect()
     }
 }
 
@@ -46,5 +65,8 @@ mod tests {
         assert!(problems.clear("store"));
         assert!(!problems.clear("store"));
         assert!(problems.current().is_empty());
+        problems.set_for("over", "failed", Duration::ZERO);
+        problems.set_for("recent", "failed", Duration::from_secs(3600));
+        assert_eq!(Vec::from_iter(problems.current().into_keys()), ["recent"]);
     }
 }

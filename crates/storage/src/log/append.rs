@@ -92,7 +92,7 @@ impl Log {
             match writer.producers.check(&self.topic_partition, header, marker.as_ref(), options.origin) {
                 Err(StorageError::TooManyProducerIds { .. }) => {
                     let expiration_ms = self.shared.producer_id_expiration_ms.load(Ordering::Relaxed);
-                    self.shared.producer_ids.expire_at_cap(options.now_ms, expiration_ms);
+                    self.shared.producer_ids.free_capacity(options.now_ms, expiration_ms);
                     writer.producers.check(&self.topic_partition, header, marker.as_ref(), options.origin)?
                 }
                 other => other?,

@@ -2,6 +2,7 @@
 
 pub(crate) mod control;
 pub(crate) mod entry;
+mod forgotten;
 pub(crate) mod loader;
 pub(crate) mod quota;
 pub mod snapshot;

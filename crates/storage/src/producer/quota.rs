@@ -1,11 +1,10 @@
-//! Limits the producer entries of all logs: by eviction under a memory budget, by refusal under `max.producer.ids`.
+//! Limits the producer entries of all logs, by a memory budget and by `max.producer.ids`, without storing a retry twice.
 //!
 //! The entries live here, so eviction needs no log's lock. The quota's lock is taken only to add or remove an entry. It is
 //! never held across I/O, and only the locks of the budget and of the table's shards are taken inside it.
 //!
-//! - A new producer evicts an entry only after at least half of the other entries were written more recently.
-//! - A producer that wrote to the partition more than once, most recently within 10 minutes, survives any number of
-//!   one-time producers, as long as such producers hold at most half of the entries.
+//! - A client's new producer evicts only entries whose producers can no longer retry. Otherwise it is refused.
+//! - What cannot be refused evicts the longest idle entry. The possible retries of that producer are then refused ([`Forgotten`]).
 //! - An entry with an open transaction is never evicted.
 //! - Recovery keeps the entries with the newest record timestamps.
 
@@ -13,10 +12,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 
 use weir_budget::Budget;
+use weir_protocol::records::BatchHeader;
 
 use crate::charge::Charge;
 use crate::producer::entry::ProducerEntry;
-use crate::producer::table::{Key, Seen, Slot, Table};
+use crate::producer::forgotten::Forgotten;
+use crate::producer::table::{Key, RETRY_MS, Seen, Slot, Table};
+
+/// The entries by which appends may exceed the lease. Concurrent appends are admitted before any of them adds its entry, and
+/// none of them may then evict a producer that can still retry.
+const CONCURRENT_ENTRIES: isize = 64;
 
 /// The quota on producer entries, of which there is one per producer id and partition. It counts the entries of all logs
 /// that share the quota.
@@ -37,14 +42,22 @@ struct Inner {
     charge: Charge,
     evictions: u64,
     last_evicted_idle_ms: Option<i64>,
+    forgotten: Forgotten,
+    /// When recovery last restored an entry. A restored entry has only its client's timestamp, which may be far in the past.
+    recovered_ms: i64,
 }
 
 impl Inner {
-    /// Evicts one producer entry and returns how long it was idle. The memory lease keeps its size.
+    /// Drops one producer entry and returns how long it was idle. The memory lease keeps its size.
     fn remove_victim(&mut self, table: &Table, min_idle_ms: i64, now_ms: i64) -> Option<i64> {
-        let idle_ms = table.remove_victim(min_idle_ms, now_ms)?;
+        let (producer_id, slot) = table.remove_victim(min_idle_ms, now_ms)?;
         self.len -= 1;
-        Some(idle_ms)
+        let written_ms = if slot.is_recovered() { self.recovered_ms } else { slot.seen_ms };
+        // An entry that has reached a shorter `producer.id.expiration.ms` is not needed any more.
+        if min_idle_ms == 0 || min_idle_ms >= RETRY_MS {
+            self.forgotten.add(producer_id, &slot.entry, written_ms, now_ms);
+        }
+        Some(slot.idle_ms(now_ms))
     }
 
     fn evict(&mut self, table: &Table, min_idle_ms: i64, now_ms: i64) -> bool {
@@ -64,25 +77,29 @@ impl ProducerIdQuota {
     /// fill.
     pub const ENTRY_BYTES: u64 = 288;
 
+    /// How long after its last write a producer may still retry.
+    pub const RETRY_MS: i64 = RETRY_MS;
+
     /// Creates a quota of `limit` entries; further producers are refused. Expired entries do not count.
     pub fn new(limit: usize) -> Arc<Self> {
         Self::build(limit, None)
     }
 
-    /// Like [`Self::new`] (`usize::MAX` for no cap), with the entries charged to `budget`. When it is exhausted, a new
-    /// producer evicts an idle one.
-    ///
-    /// An entry is evicted only when at least half of the evictable entries were written after it. A producer that has
-    /// written to a partition more than once, last within ten minutes, survives any number of one-shot producers while
-    /// repeating producers hold at most half of the entries. Open transactions are never evicted. An evicted producer
-    /// may continue with any sequence; only a retry of an earlier batch is no longer deduplicated.
+    /// Like [`Self::new`] (`usize::MAX` for no cap), with the entries charged to `budget`.
     pub(crate) fn with_budget(limit: usize, budget: &Budget) -> Arc<Self> {
         Self::build(limit, Some(budget))
     }
 
     fn build(limit: usize, budget: Option<&Budget>) -> Arc<Self> {
         let charge = Charge::new(budget, "producer state", Self::ENTRY_BYTES);
-        let inner = Inner { len: 0, charge, evictions: 0, last_evicted_idle_ms: None };
+        let inner = Inner {
+            len: 0,
+            charge,
+            evictions: 0,
+            last_evicted_idle_ms: None,
+            forgotten: Forgotten::NONE,
+            recovered_ms: i64::MIN,
+        };
         Arc::new(Self {
             limit,
             next_log: AtomicU64::new(0),
@@ -97,9 +114,10 @@ impl ProducerIdQuota {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn cover(&self, inner: &mut Inner, additional: usize) -> bool {
+    /// Grows the lease to the present entries plus `additional`, which may be negative.
+    fn cover(&self, inner: &mut Inner, additional: isize) -> bool {
         self.growing.store(true, Ordering::Release);
-        let covered = inner.charge.cover(inner.len + additional);
+        let covered = inner.charge.cover(inner.len.saturating_add_signed(additional));
         self.growing.store(false, Ordering::Release);
         covered
     }
@@ -148,11 +166,15 @@ impl ProducerIdQuota {
         released
     }
 
-    /// Removes expired entries of any log until one more fits under the cap.
-    pub(crate) fn expire_at_cap(&self, now_ms: i64, expiration_ms: i64) {
+    /// After a refusal, removes expired entries of any log until one more fits under the cap, and evicts the entries of producers
+    /// that can no longer retry until a few more fit in memory.
+    pub(crate) fn free_capacity(&self, now_ms: i64, expiration_ms: i64) {
         let mut inner = self.lock();
+        inner.forgotten.expire(now_ms);
         while inner.len >= self.limit && inner.remove_victim(&self.table, expiration_ms, now_ms).is_some() {}
         inner.release_unused();
+        let min_idle_ms = RETRY_MS.min(expiration_ms);
+        while !self.cover(&mut inner, CONCURRENT_ENTRIES) && inner.evict(&self.table, min_idle_ms, now_ms) {}
     }
 
     /// Evicts producer entries to get under `max.producer.ids` after an append that could not be refused.
@@ -172,17 +194,19 @@ impl ProducerIdQuota {
         self.table.get(key)
     }
 
-    /// Checks that a new producer entry may be added; the error is the number of entries at which the limit was reached.
-    /// Lack of memory refuses only a transactional producer, and only if no entry can be evicted because all have open
-    /// transactions.
-    pub(super) fn admit(&self, is_transactional: bool) -> Result<(), usize> {
+    /// Checks that the batch of an unknown producer may add an entry. A coordinator's batch lacks memory only if all entries
+    /// have open transactions, so that transactions can always end. The error has the cap, if that is the reason.
+    pub(super) fn admit(&self, header: &BatchHeader, is_from_client: bool) -> Result<(), Option<usize>> {
         let mut inner = self.lock();
-        let used = inner.len;
-        if used >= self.limit || (is_transactional && !self.table.has_victim() && !self.cover(&mut inner, 1))
-        {
-            return Err(used.min(self.limit));
+        if inner.len >= self.limit {
+            return Err(Some(self.limit));
         }
-        Ok(())
+        let is_admitted = if is_from_client {
+            !inner.forgotten.may_include(header) && self.cover(&mut inner, 1)
+        } else {
+            !header.is_transactional() || self.table.has_victim() || self.cover(&mut inner, 1)
+        };
+        if is_admitted { Ok(()) } else { Err(None) }
     }
 
     /// Changes or creates a producer's entry. It cannot fail, because the producer's batch is already in the log.
@@ -200,7 +224,12 @@ impl ProducerIdQuota {
         // Only the log's writer adds its entries, so this one is still missing.
         let (mut entry, mut inner) = (ProducerEntry::empty(), self.lock());
         let (result, is_recovered) = (change(&mut entry), matches!(seen, Seen::Recovered(_)));
-        while !is_recovered && !self.cover(&mut inner, 1) && inner.evict(&self.table, 0, now_ms) {}
+        if is_recovered {
+            inner.recovered_ms = now_ms;
+        } else if !self.cover(&mut inner, 1) {
+            while !self.cover(&mut inner, 1) && inner.evict(&self.table, RETRY_MS, now_ms) {}
+            while !self.cover(&mut inner, 1 - CONCURRENT_ENTRIES) && inner.evict(&self.table, 0, now_ms) {}
+        }
         self.table.insert(key, seen, entry);
         inner.len += 1;
         // An entry from log recovery is inserted before any is evicted, because it may itself be the oldest.

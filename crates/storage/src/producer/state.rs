@@ -183,7 +183,7 @@ impl ProducerState {
         }
         let Some(entry) = entry else {
             self.quota
-                .admit(header.is_transactional())
+                .admit(header, origin == AppendOrigin::Client)
                 .map_err(|limit| StorageError::TooManyProducerIds { topic_partition: name.clone(), limit })?;
             return Ok(Check::Accept);
         };

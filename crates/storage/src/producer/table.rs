@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use crate::producer::entry::ProducerEntry;
 
 /// How long after its last write a producer may still retry; five times the default `delivery.timeout.ms`.
-pub(super) const RETRY_MS: i64 = 10 * 60 * 1000;
+pub(crate) const RETRY_MS: i64 = 10 * 60 * 1000;
 /// The number of producer entries that an iteration over one log handles each time it takes the lock.
 const PAGE_ENTRIES: usize = 128;
 
@@ -34,14 +34,13 @@ type Rank = (i64, u64);
 pub(super) struct Slot {
     pub(super) entry: ProducerEntry,
     pub(super) seen_ms: i64,
-    /// The sequence number of this producer entry's last update times four, plus two flag bits. They are packed to keep the
+    /// The sequence number of this producer entry's last update times two, plus a flag bit. They are packed to keep the
     /// entry at 160 bytes.
     stamp: u64,
 }
 
 const RECOVERED: u64 = 1;
-const REPEATING: u64 = 2;
-const STAMP_STEP: u64 = 4;
+const STAMP_STEP: u64 = 2;
 
 impl Slot {
     pub(super) fn is_recovered(&self) -> bool {
@@ -56,14 +55,10 @@ impl Slot {
         (if self.is_recovered() { self.seen_ms } else { i64::MAX }, self.stamp)
     }
 
-    fn enqueue(&self, key: Key, queues: &mut [BTreeMap<Rank, Key>; 2]) {
+    fn enqueue(&self, key: Key, queue: &mut BTreeMap<Rank, Key>) {
         if !self.entry.has_open_transaction() {
-            queues[self.queue()].insert(self.rank(), key);
+            queue.insert(self.rank(), key);
         }
-    }
-
-    fn queue(&self) -> usize {
-        usize::from(self.stamp & REPEATING != 0)
     }
 }
 
@@ -72,16 +67,15 @@ impl Slot {
 #[repr(align(64))]
 struct Shard {
     slots: BTreeMap<Key, Box<Slot>>,
-    /// Two eviction queues, longest idle first: producers that wrote once, and those that wrote again. Producers with open
-    /// transactions are in neither.
-    queues: [BTreeMap<Rank, Key>; 2],
+    /// The eviction order, longest idle first. It omits the producers with open transactions.
+    queue: BTreeMap<Rank, Key>,
 }
 
 impl Shard {
-    fn remove(&mut self, key: Key) -> bool {
-        let Some(slot) = self.slots.remove(&key) else { return false };
-        self.queues[slot.queue()].remove(&slot.rank());
-        true
+    fn remove(&mut self, key: Key) -> Option<Box<Slot>> {
+        let slot = self.slots.remove(&key)?;
+        self.queue.remove(&slot.rank());
+        Some(slot)
     }
 }
 
@@ -126,25 +120,25 @@ impl Table {
         seen: Seen,
         change: F,
     ) -> Result<T, F> {
-        let Shard { slots, queues } = &mut *self.shard(key.0);
+        let Shard { slots, queue } = &mut *self.shard(key.0);
         let Some(slot) = slots.get_mut(&key) else { return Err(change) };
-        queues[slot.queue()].remove(&slot.rank());
-        (slot.seen_ms, slot.stamp) = self.stamp(seen, REPEATING);
+        queue.remove(&slot.rank());
+        (slot.seen_ms, slot.stamp) = self.stamp(seen);
         let result = change(&mut slot.entry);
-        slot.enqueue(key, queues);
+        slot.enqueue(key, queue);
         Ok(result)
     }
 
     /// Adds an entry for a producer that has none.
     pub(super) fn insert(&self, key: Key, seen: Seen, entry: ProducerEntry) {
-        let ((seen_ms, stamp), mut shard) = (self.stamp(seen, 0), self.shard(key.0));
+        let ((seen_ms, stamp), mut shard) = (self.stamp(seen), self.shard(key.0));
         let slot = Box::new(Slot { entry, seen_ms, stamp });
-        slot.enqueue(key, &mut shard.queues);
+        slot.enqueue(key, &mut shard.queue);
         shard.slots.insert(key, slot);
     }
 
-    fn stamp(&self, seen: Seen, flags: u64) -> (i64, u64) {
-        let stamp = self.last_stamp.fetch_add(STAMP_STEP, Ordering::Relaxed) | flags;
+    fn stamp(&self, seen: Seen) -> (i64, u64) {
+        let stamp = self.last_stamp.fetch_add(STAMP_STEP, Ordering::Relaxed);
         match seen {
             Seen::Appended(ms) => (ms, stamp),
             Seen::Recovered(ms) => (ms, stamp | RECOVERED),
@@ -153,43 +147,26 @@ impl Table {
 
     /// Returns whether there was such an entry.
     pub(super) fn remove(&self, key: Key) -> bool {
-        self.shard(key.0).remove(key)
+        self.shard(key.0).remove(key).is_some()
     }
 
     pub(super) fn has_victim(&self) -> bool {
-        self.shards.iter().any(|shard| lock(shard).queues.iter().any(|queue| !queue.is_empty()))
+        self.shards.iter().any(|shard| !lock(shard).queue.is_empty())
     }
 
-    /// Evicts one of the entries that have been idle for `min_idle_ms`, and returns its idle time.
-    pub(super) fn remove_victim(&self, min_idle_ms: i64, now_ms: i64) -> Option<i64> {
+    /// Removes the first entry in the eviction order that has been idle for `min_idle_ms`, and returns it with its producer id.
+    pub(super) fn remove_victim(&self, min_idle_ms: i64, now_ms: i64) -> Option<(i64, Box<Slot>)> {
         loop {
-            let (rank, key, idle_ms) = self.victim(min_idle_ms, now_ms)?;
+            let firsts = self.shards.iter().map(lock).filter_map(|shard| {
+                let (rank, key) = shard.queue.first_key_value()?;
+                (shard.slots[key].idle_ms(now_ms) >= min_idle_ms).then_some((*rank, *key))
+            });
+            let (rank, key) = firsts.min()?;
             let mut shard = self.shard(key.0);
             // The producer may have written, or opened a transaction, since it was chosen.
             if shard.slots.get(&key).is_some_and(|slot| slot.rank() == rank) {
-                shard.remove(key);
-                return Some(idle_ms);
+                return shard.remove(key).map(|slot| (key.1, slot));
             }
         }
-    }
-
-    /// Chooses the longest idle entry, with one exception: while most producers have written only once, a producer that has
-    /// written repeatedly and may still retry is spared.
-    fn victim(&self, min_idle_ms: i64, now_ms: i64) -> Option<(Rank, Key, i64)> {
-        let (mut oldest, mut lengths) = ([None::<(Rank, Key, i64)>; 2], [0; 2]);
-        for shard in self.shards.iter().map(lock) {
-            for (index, queue) in shard.queues.iter().enumerate() {
-                lengths[index] += queue.len();
-                if let Some((rank, key)) = queue.first_key_value()
-                    && oldest[index].is_none_or(|(other, ..)| *rank < other)
-                {
-                    oldest[index] = Some((*rank, *key, shard.slots[key].idle_ms(now_ms)));
-                }
-            }
-        }
-        let [one_shot, repeating] = oldest.map(|it| it.filter(|(.., idle_ms)| *idle_ms >= min_idle_ms));
-        let spares = one_shot.is_some() && lengths[0] >= lengths[1];
-        let repeating = repeating.filter(|(.., idle_ms)| !spares || *idle_ms >= RETRY_MS);
-        one_shot.into_iter().chain(repeating).min()
     }
 }

@@ -150,7 +150,7 @@ fn the_quota_counts_over_all_logs_and_is_given_back() {
     append(&mut first, &batch(2, 0, 0, 1, 1));
     append(&mut second, &batch(1, 0, 0, 1, 0));
     let error = check(&second, &batch(9, 0, 0, 1, 1)).unwrap_err();
-    assert!(matches!(error, StorageError::TooManyProducerIds { limit: 3, .. }), "{error}");
+    assert!(matches!(error, StorageError::TooManyProducerIds { limit: Some(3), .. }), "{error}");
     append(&mut second, &batch(1, 0, 1, 1, 1));
     assert_eq!(first.remove_expired(1000 + 500, 500), 1);
     append(&mut second, &batch(9, 0, 0, 1, 2));

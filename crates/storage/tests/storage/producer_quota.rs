@@ -1,60 +1,77 @@
 //! Producer state under a budget and under a cap: eviction, reclaim and recovery.
 
 use weir_budget::Holder;
-use weir_storage::{ProducerIdQuota, StorageError};
+use weir_storage::{AppendInfo, Log, ProducerIdQuota, StorageError};
 
 use crate::budgeted::{Budgeted, log, produce};
 use crate::common::{Batch, NOW};
 
 const DAY_MS: i64 = 86_400_000;
 
+const RETRY_MS: i64 = ProducerIdQuota::RETRY_MS;
+
+fn lacks_memory(result: &Result<AppendInfo, StorageError>) -> bool {
+    matches!(result, Err(StorageError::TooManyProducerIds { limit: None, .. }))
+}
+
 #[test]
-fn concurrent_floods_evict_neither_a_repeating_producer_nor_an_open_transaction() {
+fn concurrent_floods_evict_no_producer_that_may_retry() {
     let home = Budgeted::new(300, 100);
     let manager = home.start(NOW).unwrap();
     let steady = log(&manager, 9);
-    for (id, sequence) in [(1, 0), (1, 1), (2, 0)] {
-        produce(&steady, id, sequence, NOW).unwrap();
-    }
+    produce(&steady, 1, 0, NOW).unwrap();
     let open = Batch::transactional(1, 3, 0, 0);
     open.append(&steady).unwrap();
     std::thread::scope(|scope| {
         for partition in 0..4 {
             let log = log(&manager, partition);
             scope.spawn(move || {
-                for id in 0..1000 {
-                    produce(&log, id, 0, NOW).unwrap();
-                    if id % 200 == 199 {
-                        log.roll(NOW).unwrap();
-                    }
-                }
+                let results: Vec<_> = (0..1000).map(|id| produce(&log, id, 0, NOW + RETRY_MS - 1)).collect();
+                assert!(
+                    results.iter().all(|it| it.is_ok() || lacks_memory(it)) && lacks_memory(&results[999])
+                );
             });
         }
     });
     let quota = &manager.shared().producer_ids;
-    assert_eq!((quota.used(), quota.evictions()), (300, 3703));
-    assert!(produce(&steady, 1, 1, NOW).unwrap().duplicate && open.append(&steady).unwrap().duplicate);
-    assert_eq!(steady.producer_count(), 2);
-    assert!(!produce(&steady, 2, 1, NOW).unwrap().duplicate, "an evicted producer continues");
-    for partition in 0..4 {
-        let path = log(&manager, partition).dir().join("00000000000000000800.snapshot");
-        weir_storage::producer_snapshot::parse(&std::fs::read(&path).unwrap(), &path).unwrap();
+    assert!((300..304).contains(&quota.used()) && quota.evictions() == 0, "{quota:?}");
+    assert!(produce(&steady, 1, 0, NOW).unwrap().duplicate && open.append(&steady).unwrap().duplicate);
+    assert!(!produce(&steady, 1, 1, NOW).unwrap().duplicate, "an existing producer goes on");
+
+    for id in 1000..1299 {
+        produce(&steady, id, 0, NOW + 2 * RETRY_MS).unwrap();
     }
+    assert!(lacks_memory(&produce(&steady, 1299, 0, NOW + 2 * RETRY_MS)));
+    assert!(open.append(&steady).unwrap().duplicate, "an open transaction stays");
+    assert!(!produce(&steady, 1, 2, NOW + 3 * RETRY_MS).unwrap().duplicate, "an evicted producer continues");
 }
 
 #[test]
-fn a_new_producer_outlives_half_a_table_of_successors_even_if_the_clock_goes_back() {
-    for (earlier_batches, later_batches) in [(1, 1), (1, 2), (2, 1), (2, 2)] {
-        let home = Budgeted::new(100, 0);
-        let manager = home.start(NOW).unwrap();
-        let log = log(&manager, 0);
-        for id in 0..400 {
-            for sequence in 0..if id < 200 { earlier_batches } else { later_batches } {
-                produce(&log, id, sequence, NOW - id).unwrap();
-            }
-            assert!(produce(&log, (id - 49).max(0), 0, NOW).unwrap().duplicate, "{id}");
-        }
-    }
+fn the_retry_of_a_producer_that_had_to_be_dropped_is_refused() {
+    let home = Budgeted::new(100, 0);
+    let manager = home.start(NOW).unwrap();
+    let (log, quota) = (log(&manager, 0), &manager.shared().producer_ids);
+    produce(&log, 7, 0, NOW).unwrap();
+    assert_eq!(quota.reclaim(u64::MAX, 0, NOW), ProducerIdQuota::ENTRY_BYTES);
+    assert!(lacks_memory(&produce(&log, 7, 0, NOW)));
+    produce(&log, 8, 0, NOW).expect("a newer producer");
+    produce(&log, 6, 0, NOW + 1).expect("a newer batch");
+    produce(&log, 7, 1, NOW + RETRY_MS).expect("a batch after the time for retries");
+}
+
+#[test]
+fn a_recovered_producer_with_old_timestamps_is_not_stored_twice() {
+    let home = Budgeted::new(100, 0);
+    let manager = home.start(NOW).unwrap();
+    let replayed = Batch::idempotent(1, 7, 0, 0);
+    let restart_ms = NOW + DAY_MS / 2;
+    let append = |log: &Log| replayed.append_at(log, restart_ms, 0);
+    append(&log(&manager, 0)).unwrap();
+    drop(manager);
+    let manager = home.start(restart_ms).unwrap();
+    let log = log(&manager, 0);
+    assert_eq!((100..300).filter(|id| produce(&log, *id, 0, restart_ms).is_ok()).count(), 100);
+    assert!(lacks_memory(&append(&log)));
 }
 
 #[test]
@@ -63,16 +80,10 @@ fn state_follows_the_available_memory_and_reclaim_respects_the_idle_time() {
     let manager = home.start(NOW).unwrap();
     let (log, quota) = (log(&manager, 0), &manager.shared().producer_ids);
     let other = home.producers.try_lease(home.producers.limit(), Holder::default()).unwrap();
-    assert!(matches!(
-        Batch::transactional(1, 99, 0, 0).append(&log),
-        Err(StorageError::TooManyProducerIds { .. })
-    ));
-    (0..10).for_each(|id| {
-        produce(&log, id, 0, NOW + id).unwrap();
-    });
-    assert_eq!(quota.used(), 1);
+    assert!(lacks_memory(&Batch::transactional(1, 99, 0, 0).append(&log)));
+    assert!(lacks_memory(&produce(&log, 0, 0, NOW)));
     drop(other);
-    (10..50).for_each(|id| {
+    (9..50).for_each(|id| {
         produce(&log, id, 0, NOW + id).unwrap();
     });
     assert_eq!(quota.reclaim(1, 0, NOW + 50), ProducerIdQuota::ENTRY_BYTES);
@@ -123,7 +134,7 @@ fn the_cap_refuses_but_expired_ids_do_not_count_even_after_a_crash() {
             });
             assert!(matches!(
                 produce(&log, 3, 0, now_ms),
-                Err(StorageError::TooManyProducerIds { limit: 3, .. })
+                Err(StorageError::TooManyProducerIds { limit: Some(3), .. })
             ));
         }
     }

@@ -77,7 +77,7 @@ impl Appender {
             spool_space: SpoolSpace::new(config.get(keys::MAX_SPOOL_BYTES) as u64, spool_files as usize),
             scratches: ScratchCache::new(budgets),
             tails: TailCache::new(budgets, concurrency.of(Work::TailCaches)),
-            retry_order: RetryOrder::new(&budgets.producers, config.is_cluster_member()),
+            retry_order: RetryOrder::new(&budgets.sessions, config.is_cluster_member()),
             receive: budgets.receive.clone(),
             streams: budgets.streams.clone(),
             chunks,

@@ -11,7 +11,7 @@
 //!   partitions have stored but not acknowledged (librdkafka issue 4953). [`RetryOrder::review`] makes that error retriable.
 //!
 //! A batch is deferred if its producer is unknown and its sequence is above 0, and either the partition has never held a record, or
-//! a cluster member has refused a batch of that producer for it in the last 30 s. A producer that has no earlier batch, as after
+//! the broker has refused a batch of that producer for it in the last 30 s. A producer that has no earlier batch, as after
 //! its topic was created again, succeeds with its first retry.
 
 use std::collections::BTreeMap;
@@ -30,8 +30,9 @@ use crate::runtime::now_ms;
 
 /// The memory of a record in a half-empty node of the map.
 const RECORD_BYTES: u64 = 128;
-/// The records take at most this fraction of the producers' budget. Any further producer is treated as in Kafka.
-const BUDGET_DIVISOR: u64 = 8;
+/// The records take at most this fraction of their budget, which is not that of the producer entries: records are needed
+/// when that one is full. Any further producer is treated as in Kafka.
+const BUDGET_DIVISOR: u64 = 4;
 /// A record expires this long after its batch was last refused. That exceeds any usual retry backoff.
 const RETRY_WITHIN_MS: u64 = 30_000;
 /// The batches that an idempotent producer may have in flight for a partition.
@@ -100,7 +101,7 @@ pub(crate) struct RetryOrder {
     records: Mutex<Records>,
     /// Spares batches the lock while nothing is refused.
     has_records: AtomicBool,
-    /// A standalone server has no changes of leader, so it records only the batches that it defers.
+    /// A standalone server has no changes of leader, so it records only the batches that it defers or has no memory for.
     is_member: bool,
 }
 
@@ -124,8 +125,13 @@ impl RetryOrder {
 
     /// Whether [`RetryOrder::review`] has a use for a batch with this result.
     pub(crate) fn reviews(&self, code: ErrorCode) -> bool {
-        outcome(code)
-            .is_some_and(|it| if it == Outcome::Stored { self.has_records() } else { self.is_member })
+        outcome(code).is_some_and(|it| {
+            if it == Outcome::Stored {
+                self.has_records()
+            } else {
+                self.is_member || code == ErrorCode::NOT_ENOUGH_REPLICAS
+            }
+        })
     }
 
     /// Records the result of a batch, and makes the error of a gap retriable while a retry may still fill it.
