@@ -4,10 +4,9 @@
 //! one transaction, as Flink's have; it may be evicted at any age. A reused id probably has a live producer, so it stays
 //! for `transaction.max.timeout.ms` at least.
 //!
-//! Eviction never lets two producers hold one id at once. Each coordinator partition remembers the owners of the last 64
-//! evicted ids that may have fenced a producer, and any other former owner of such an id gets PRODUCER_FENCED. The
-//! partition forgets an id when it would have expired, after 64 more such evictions, or at a load after its records were
-//! compacted. A fenced producer can then take the id back, as in Kafka after an expiration.
+//! A fenced producer stays fenced: a producer can resume an id that was evicted or has expired only if it is known to be the
+//! last owner. Each coordinator partition remembers the owners of the last 64 such ids, until a load after their records were
+//! compacted. Any other producer gets PRODUCER_FENCED. A new producer can always take the id.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hasher};
@@ -58,16 +57,12 @@ impl IdleIds {
     }
 }
 
-/// How many evicted transactional ids a coordinator shard remembers.
+/// How many removed transactional ids a coordinator shard remembers.
 pub(super) const REMEMBERED_IDS: usize = 64;
 
-/// A fixed-size list of the most recently evicted transactional ids that may have fenced a producer, each with its last
-/// producer id and epoch.
-///
-/// As in Kafka, InitProducerId for an unknown transactional id accepts any former producer id. A fenced producer could use
-/// that to come back after an eviction, so an id in this list accepts only its last producer until it would have expired.
+/// A fixed-size list of the transactional ids that were most recently evicted or have expired, each with its last producer.
 #[derive(Debug)]
-pub(super) struct EvictedFences {
+pub(super) struct LastOwners {
     owners: [Option<Owner>; REMEMBERED_IDS],
     next: usize,
 }
@@ -79,7 +74,6 @@ struct Owner {
     /// The current producer epoch of an evicted transactional id, and the epoch with which its producer may retry a request.
     epochs: [i16; 2],
     previous_producer_id: i64,
-    update_ms: i64,
 }
 
 fn hash(id: &str) -> u64 {
@@ -88,32 +82,30 @@ fn hash(id: &str) -> u64 {
     hasher.finish()
 }
 
-impl EvictedFences {
-    pub(super) const NONE: Self = EvictedFences { owners: [None; REMEMBERED_IDS], next: 0 };
+impl LastOwners {
+    pub(super) const NONE: Self = LastOwners { owners: [None; REMEMBERED_IDS], next: 0 };
 
-    pub(super) fn add(&mut self, id: &str, evicted: &TransactionMetadata) {
+    /// Records that `id` was removed. `removed` is `None` for a tombstone whose earlier records were compacted.
+    pub(super) fn add(&mut self, id: &str, removed: Option<&TransactionMetadata>) {
         let id_hash = hash(id);
-        let known = self.owners.iter_mut().find(|it| it.is_some_and(|it| it.id_hash == id_hash));
-        if known.and_then(Option::take).is_some() || evicted.may_have_fenced() {
+        self.owners.iter_mut().for_each(|it| _ = it.take_if(|it| it.id_hash == id_hash));
+        if let Some(removed) = removed {
             self.owners[self.next] = Some(Owner {
                 id_hash,
-                producer_id: evicted.producer.id,
-                epochs: [evicted.producer.epoch, evicted.last_epoch],
-                previous_producer_id: evicted.previous_producer_id,
-                update_ms: evicted.update_ms,
+                producer_id: removed.producer.id,
+                epochs: [removed.producer.epoch, removed.last_epoch],
+                previous_producer_id: removed.previous_producer_id,
             });
             self.next = (self.next + 1) % REMEMBERED_IDS;
         }
     }
 
-    /// Whether `producer` had been fenced from the transactional id before that id was evicted. An id whose last update is
-    /// at or before `expired_ms` has expired, and fences no producer.
-    pub(super) fn has_fenced(&self, id: &str, producer: Producer, expired_ms: i64) -> bool {
+    /// Whether `producer` is known to have owned the transactional id when that was removed.
+    pub(super) fn contains(&self, id: &str, producer: Producer) -> bool {
         let id_hash = hash(id);
         self.owners.iter().flatten().find(|it| it.id_hash == id_hash).is_some_and(|it| {
-            let is_owner = (producer.id == it.producer_id && it.epochs.contains(&producer.epoch))
-                || (producer.id == it.previous_producer_id && producer.epoch >= i16::MAX - 1);
-            it.update_ms > expired_ms && !is_owner
+            (producer.id == it.producer_id && it.epochs.contains(&producer.epoch))
+                || (producer.id == it.previous_producer_id && producer.epoch >= i16::MAX - 1)
         })
     }
 }
@@ -167,7 +159,7 @@ impl TransactionShard {
         for _ in 0..count {
             let Some((_, id)) = self.oldest(now_ms, takes_recent).next().cloned() else { return };
             self.counters.evicted += 1;
-            self.set_metadata(&id, None, true);
+            self.set_metadata(&id, None);
             self.settle(&id);
         }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use weir_protocol::messages::ErrorCode;
 
-use super::eviction::{EvictedFences, IdleIds, IdleKey};
+use super::eviction::{IdleIds, IdleKey, LastOwners};
 use super::metadata::{decode_key, decode_value, encode};
 use super::transitions::{self, Context, Decision};
 use super::{
@@ -107,7 +107,7 @@ pub struct TransactionShard {
     /// failure.
     pub(super) unfinished: BTreeSet<Arc<str>>,
     pub(super) idle: IdleIds,
-    evicted_fences: EvictedFences,
+    last_owners: LastOwners,
     pending: VecDeque<PendingAppend>,
     next_append: u64,
     next_timeout_check_ms: i64,
@@ -128,7 +128,7 @@ impl TransactionShard {
             entries: BTreeMap::new(),
             unfinished: BTreeSet::new(),
             idle: IdleIds::default(),
-            evicted_fences: EvictedFences::NONE,
+            last_owners: LastOwners::NONE,
             pending: VecDeque::new(),
             next_append: 0,
             next_timeout_check_ms: i64::MAX,
@@ -154,8 +154,7 @@ impl TransactionShard {
         let Some(id) = decode_key(key)? else { return Ok(false) };
         let metadata = value.map(decode_value).transpose()?.flatten();
         let id = self.intern(&id);
-        // A tombstone does not record whether its transactional id was evicted or had expired.
-        self.set_metadata(&id, metadata, true);
+        self.set_metadata(&id, metadata);
         self.settle(&id);
         let admitted = self.usage.admit(0, usize::MAX, Growth::Replay);
         admitted.map_err(|limit| ReplayError::StateFull { used: self.usage.bytes(), limit })?;
@@ -246,10 +245,9 @@ impl TransactionShard {
         if entry.is_some_and(|entry| entry.is_busy()) {
             return refuse(ErrorCode::CONCURRENT_TRANSACTIONS);
         }
-        let expired_ms = context.wall_ms.saturating_sub(self.config.id_expiration_ms);
         match (entry.and_then(|entry| entry.metadata.as_ref()), command) {
             (None, TransactionCommand::Init { expected: Some(producer), .. })
-                if self.evicted_fences.has_fenced(id, producer, expired_ms) =>
+                if !self.last_owners.contains(id, producer) =>
             {
                 refuse(ErrorCode::PRODUCER_FENCED)
             }
@@ -336,15 +334,10 @@ impl TransactionShard {
         if let Some(idle) = entry.metadata.as_ref().filter(|it| it.state.is_idle()) {
             entry.deadline_ms = now_ms.saturating_add(idle.timeout_ms.into());
         }
-        self.set_metadata(id, next, is_eviction);
+        self.set_metadata(id, next);
     }
 
-    pub(super) fn set_metadata(
-        &mut self,
-        id: &Arc<str>,
-        next: Option<TransactionMetadata>,
-        is_eviction: bool,
-    ) {
+    pub(super) fn set_metadata(&mut self, id: &Arc<str>, next: Option<TransactionMetadata>) {
         let entry = self.entry(id);
         let before = std::mem::replace(&mut entry.metadata, next);
         match (before, &entry.metadata) {
@@ -352,8 +345,8 @@ impl TransactionShard {
                 let was_used = before.state.is_idle() && before.state != TransactionState::Empty;
                 entry.is_reused |= was_used && next.state == TransactionState::Ongoing;
             }
-            (Some(before), None) if is_eviction => self.evicted_fences.add(id, &before),
-            _ => {}
+            (before, None) => self.last_owners.add(id, before.as_ref()),
+            (None, Some(_)) => {}
         }
     }
 

@@ -305,7 +305,11 @@ fn a_fenced_producer_stays_fenced_after_an_eviction_and_a_sole_one_recovers() {
         assert_eq!(it.end(zombie, true, true), Refused(ErrorCode::INVALID_PRODUCER_ID_MAPPING));
         assert_eq!(it.init(Some(zombie)), Refused(ErrorCode::PRODUCER_FENCED));
         it.now_ms = 604_801_000;
-        assert!(matches!(it.init(Some(zombie)), Done(_)), "as in Kafka, once the id would have expired");
+        assert_eq!(
+            it.init(Some(zombie)),
+            Refused(ErrorCode::PRODUCER_FENCED),
+            "after the id would have expired"
+        );
     }
 }
 
@@ -328,17 +332,22 @@ fn the_owner_of_an_evicted_id_recovers_and_so_does_that_of_an_unrelated_one() {
 }
 
 #[test]
-fn only_the_latest_evictions_are_remembered() {
+fn nobody_resumes_an_id_whose_owner_is_forgotten() {
     let mut it = Fixture::new();
-    let (zombie, _) = (it.init_id("a"), it.init_id("a"));
-    for n in 0..2 * eviction::REMEMBERED_IDS {
-        it.init_id(&(n / 2).to_string());
+    let (zombie, owner) = (it.init_id("a"), it.init_id("a"));
+    for n in 0..eviction::REMEMBERED_IDS {
+        it.init_id(&n.to_string());
     }
     it.now_ms += 900_001;
-    it.evict(false, eviction::REMEMBERED_IDS);
-    assert_eq!(it.init(Some(zombie)), Refused(ErrorCode::PRODUCER_FENCED));
-    it.evict(false, 1);
-    assert!(matches!(it.init(Some(zombie)), Done(_)), "as in Kafka after an expiration");
+    assert!(it.evict(false, 1 + eviction::REMEMBERED_IDS).is_empty());
+    let compacted = Fixture::load(Vec::new(), Usage::default(), None);
+    for mut it in [Fixture::load(it.log.clone(), Usage::default(), None), compacted, it] {
+        assert_eq!(
+            [zombie, owner].map(|old| it.init(Some(old))),
+            [(); 2].map(|()| Refused(ErrorCode::PRODUCER_FENCED))
+        );
+        assert!(matches!(it.init(None), Done(_)), "a new producer");
+    }
 }
 
 #[test]
