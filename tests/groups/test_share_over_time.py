@@ -8,12 +8,13 @@ import time
 
 import pytest
 
+from tier.partition import health
 from weirtest import batches, frames, log_dirs
 from weirtest.budgeted import Server, create
 from weirtest.cluster import WEIR, Cluster
 from weirtest.kit import check, equal, wait_until
 from weirtest.messages import Connection
-from weirtest.sharing import ACCEPT, ENABLED, REJECT, RELEASE, Session, accept_all, acquired, configure, partitions_of, start_at
+from weirtest.sharing import ACCEPT, ENABLED, GROUP_RESOURCE, REJECT, RELEASE, Session, accept_all, acquired, configure, partitions_of, start_at
 from weirtest.weir import SLOW_DISK, preloaded
 
 pytestmark = pytest.mark.external
@@ -130,8 +131,9 @@ def test_locks_survive_a_move_between_log_directories(test):
     test.prove("a member keeps its records while their replica moves, and releases them when it leaves")
 
 
+@pytest.mark.seconds(12)
 def test_dead_letters_follow_the_configs_of_their_topic(test):
-    def reject(name, config, sent):
+    def reject(name, config, sent, repair=None):
         create(client, name)
         create(client, f"dlq.{name}", 1, DEAD_LETTERS | config)
         configure(client, name, {"errors.deadletterqueue.topic.name": f"dlq.{name}", "errors.deadletterqueue.copy.record.enable": "true",
@@ -143,6 +145,10 @@ def test_dead_letters_follow_the_configs_of_their_topic(test):
             for it in (RELEASE, kind):
                 session.take()
                 equal(session.acknowledge({0: [(offset, offset, [it])]}), {0: 0}, "the acknowledgement")
+        if repair:
+            server.said_soon("WARN", f'the dead letter of group "{name}"', "is pending")
+            equal((start_offsets(client, name), "dead_letters" in health(server)["problems"]), ([0], True), "the start offset and /health")
+            equal(client.alter(*repair)[0], 0, "the repair")
         wait_until(lambda: start_offsets(client, name) == [len(sent)], "the end of the records")
         return client.offset_for(f"dlq.{name}", 0, -1)[1], client.fetch(f"dlq.{name}", 0, 0)[-1]
     with Server(test, 64, ONE_STATE_PARTITION) as server:
@@ -152,17 +158,14 @@ def test_dead_letters_follow_the_configs_of_their_topic(test):
             equal((batches.CODECS[batch[22] & 7], bool(batch[22] & 8)), (codec, True), "the codec and the append time")
         count, letters = reject("causes", {}, [(None, REJECT), (None, RELEASE)])
         check(count == 2 and 0 < letters.find(b"rejected by client") < letters.find(b"delivery count exceeded"), letters)
-        count, letters = reject("compacted", {"cleanup.policy": "compact"}, [(None, REJECT), (b"its key", REJECT)])
-        check(count == 1 and b"its key" in letters and server.said("get no dead letters", "compacted"), letters)
-        equal(reject("small", {"max.message.bytes": 100}, [(None, REJECT)])[0], 0, "dead letters above max.message.bytes")
-        equal(reject("closed", dict.fromkeys(DEAD_LETTERS, "false"), [(None, REJECT)])[0], 0, "dead letters in a topic that takes none")
-        equal(client.alter("dlq.closed", DEAD_LETTERS)[0], 0, "opening the topic")
-        equal(client.produce("closed", 0, frames.batch([b"job"], batches.now_ms())), (0, 1), "Produce")
-        session = Session(server.bootstrap, "closed", "b", client.topics()["closed"][0])
-        session.take()
-        equal(session.acknowledge({0: [(1, 1, [REJECT])]}), {0: 0}, "the acknowledgement")
-        wait_until(lambda: client.offset_for("dlq.closed", 0, -1) == (0, 1), "a dead letter after the change")
-    test.prove("compression, timestamps, compaction and the size limit apply, and a rejection in the last delivery is named")
+        count, letters = reject("compacted", {"cleanup.policy": "compact"}, [(b"its key", REJECT)])
+        check(count == 1 and b"its key" in letters, letters)
+        for name, config in ("keyless", {"cleanup.policy": "compact"}), ("small", {"max.message.bytes": 100}), ("closed", dict.fromkeys(DEAD_LETTERS, "false")):
+            repair = f"dlq.{name}", DEAD_LETTERS | {"cleanup.policy": "delete", "max.message.bytes": 10_000}
+            equal(reject(name, config, [(None, REJECT)], repair)[0], 1, f"dead letters once the {name} topic takes them")
+        repair = "dropped", {"errors.deadletterqueue.topic.name": ""}, GROUP_RESOURCE
+        equal(reject("dropped", {"max.message.bytes": 100}, [(None, REJECT)], repair)[0], 0, "dead letters of a group that wants none")
+    test.prove("the topic's configs apply, a dead letter stays pending until it can be written, and a rejection in the last delivery is named")
 
 
 def test_more_partitions_than_fit_are_all_delivered(test):

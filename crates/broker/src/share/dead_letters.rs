@@ -1,7 +1,8 @@
 //! Dead-letter topics (KIP-1191): one dead letter for each record that a share group rejects or has delivered too
 //! often.
 //!
-//! As in Kafka, a dead letter may be written twice, and its record is archived also if it cannot be written.
+//! A dead letter may be written twice. Unlike in Kafka, its record is archived only once it is written, or once the group no
+//! longer names a dead-letter topic.
 
 use std::convert::Infallible;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -27,9 +28,10 @@ use crate::runtime::task::block_in_place;
 
 const TOPIC_CONFIG: &str = "errors.deadletterqueue.group.enable";
 const RETRY_AFTER: Duration = Duration::from_millis(250);
-/// After failing for this long, dead letters are written without a copy of their records. After twice as long, they
-/// are dropped.
-const COPY_TIMEOUT: Duration = Duration::from_secs(30);
+/// Failures that last this long are logged and degrade `/health`, and the attempts become less frequent.
+const STUCK_AFTER: Duration = Duration::from_secs(2);
+/// `/health` reports the last failure for this long.
+const REPORTED_FOR: Duration = Duration::from_secs(15);
 /// A batch of dead letters takes no further record once it has this many bytes.
 const BATCH_BYTES: usize = 64 * 1024;
 /// The memory for one attempt to write dead letters while it waits for a connection or for replication. A slow dead-letter
@@ -38,20 +40,18 @@ const WAITING_BYTES: u64 = 1536;
 /// The memory for the future that builds and sends a batch, with its request.
 const WRITING_BYTES: u64 = 16 * 1024;
 
-enum Failure {
-    Retriable(String),
-    Misconfigured(String),
-}
+/// Why dead letters were not written.
+struct Failure(String);
 
 impl<E: std::fmt::Display> From<E> for Failure {
     fn from(error: E) -> Self {
-        Failure::Retriable(error.to_string())
+        Failure(error.to_string())
     }
 }
 
 /// Writes the dead letters of a share partition until it is closed.
 pub(super) async fn run(broker: &Broker, leader: &ShareLeader) -> Result<Infallible, ErrorCode> {
-    let (mut failing_since, mut is_retry) = (None, false);
+    let (mut failing_since, group_id) = (None, &leader.key.group_id);
     loop {
         let progress = leader.progress.notified();
         let Some(range) = leader.inspect(SharePartition::next_dead_letters)?.flatten() else {
@@ -59,8 +59,6 @@ pub(super) async fn run(broker: &Broker, leader: &ShareLeader) -> Result<Infalli
             progress.await;
             continue;
         };
-        let elapsed = failing_since.get_or_insert_with(Instant::now).elapsed();
-        let may_copy = !is_retry || elapsed < COPY_TIMEOUT;
         let result = match broker
             .memory
             .budgets
@@ -68,41 +66,42 @@ pub(super) async fn run(broker: &Broker, leader: &ShareLeader) -> Result<Infalli
             .try_lease(WAITING_BYTES, Holder::new("dead letters", 0))
         {
             Ok(lease) => {
-                let attempt = Box::pin(attempt(broker, leader, range, may_copy, lease));
+                let attempt = Box::pin(attempt(broker, leader, range, lease));
                 debug_assert!(size_of_val(&*attempt) as u64 <= WAITING_BYTES, "{}", size_of_val(&*attempt));
                 attempt.await
             }
             Err(error) => Err(error.into()),
         };
-        let (first, group_id) = (range.first_offset, &leader.key.group_id);
-        // After the dead letters of one offset range have been given up, each range that was queued behind it gets only two
-        // attempts: one with a copy of its records and one without.
-        failing_since.take_if(|_| result.is_ok());
-        let last = match result {
-            Ok(last) => last,
-            Err(Failure::Retriable(_)) if may_copy || elapsed < 2 * COPY_TIMEOUT => {
-                is_retry = true;
-                tokio::time::sleep(RETRY_AFTER.min((2 * COPY_TIMEOUT).saturating_sub(elapsed))).await;
-                continue;
+        match result {
+            Ok(last) => {
+                failing_since = None;
+                leader.change(&broker.coordinators.groups.configs().delivery(group_id), |records, _| {
+                    records.archive(range.first_offset, last)
+                })?;
             }
-            Err(Failure::Retriable(why) | Failure::Misconfigured(why)) => {
-                give_up(broker, leader, (first, range.last_offset), &why);
-                range.last_offset
+            Err(Failure(why)) => {
+                let is_stuck = failing_since.get_or_insert_with(Instant::now).elapsed() >= STUCK_AFTER;
+                if is_stuck {
+                    report(broker, leader, range.first_offset, &why);
+                }
+                drop(why);
+                tokio::time::sleep(if is_stuck { STUCK_AFTER } else { RETRY_AFTER }).await;
             }
-        };
-        is_retry = false;
-        leader.change(&broker.coordinators.groups.configs().delivery(group_id), |records, _| {
-            records.archive(first, last)
-        })?;
+        }
     }
 }
 
-fn give_up(broker: &Broker, leader: &ShareLeader, (first, last): (i64, i64), why: &str) {
+fn report(broker: &Broker, leader: &ShareLeader, offset: i64, why: &str) {
+    let (group, partition) = (format!("{:.256}", leader.key.group_id), leader.partition());
+    let reason = format!(
+        "the dead letter of group {group:?} for offset {offset} of {} is pending: {why}. To drop it, delete the group's \
+         errors.deadletterqueue.topic.name",
+        partition.name()
+    );
     if let Some(suppressed) = broker.telemetry.group_log.allow() {
-        let (group, partition) = (format!("{:.256}", leader.key.group_id), leader.partition());
-        let name = partition.name();
-        tracing::warn!(?group, suppressed, "offsets {first} to {last} of {name} get no dead letters: {why}");
+        tracing::warn!(suppressed, "{reason}");
     }
+    broker.telemetry.problems.set_for("dead_letters", reason, REPORTED_FOR);
 }
 
 /// Writes one batch of dead letters with `acks=all`, covering the first offsets of `range`. Returns the last offset that the
@@ -111,11 +110,13 @@ async fn attempt(
     broker: &Broker,
     leader: &ShareLeader,
     range: StateBatch,
-    may_copy: bool,
     mut lease: Lease,
 ) -> Result<i64, Failure> {
+    let Some(name) = broker.coordinators.groups.configs().dead_letter_topic(&leader.key.group_id) else {
+        return Ok(range.last_offset);
+    };
     lease.try_grow(WRITING_BYTES)?;
-    let name = Box::pin(destination(broker, &leader.key.group_id)).await?;
+    let name = Box::pin(destination(broker, name)).await?;
     lease.shrink_to(WAITING_BYTES);
     let topic = broker.replicas.topics.by_name(&name).ok_or("the topic is being created")?;
     let index = leader.key.partition.checked_rem(topic.partition_count() as i32).unwrap_or_default();
@@ -131,7 +132,7 @@ async fn attempt(
         };
     lease.try_grow(WRITING_BYTES)?;
     let (target, writing) = ((&*topic, index, turn), lease.split(WRITING_BYTES));
-    let (last, uncommitted) = Box::pin(write(broker, leader, (range, may_copy), target, writing)).await?;
+    let (last, uncommitted) = Box::pin(write(broker, leader, range, target, writing)).await?;
     if let Some(uncommitted) = uncommitted {
         committed(&uncommitted).await?;
     }
@@ -155,7 +156,7 @@ async fn committed(uncommitted: &Uncommitted) -> Result<(), ErrorCode> {
 async fn write(
     broker: &Broker,
     leader: &ShareLeader,
-    (range, may_copy): (StateBatch, bool),
+    range: StateBatch,
     (topic, index, turn): (&Topic, i32, Option<Turn<'_>>),
     lease: Lease,
 ) -> Result<(i64, Option<Uncommitted>), Failure> {
@@ -175,33 +176,27 @@ async fn write(
         size_bytes: HEADER_SIZE_BYTES,
         max_bytes: settings.config.max_message_bytes.max(0) as usize,
         needs_keys: settings.config.compact,
-        keyless: None,
         lease,
     };
-    if may_copy
-        && configs.copies_dead_letters(group_id)
-        && range.first_offset >= source.log_start_offset().get()
-    {
+    if configs.copies_dead_letters(group_id) && range.first_offset >= source.log_start_offset().get() {
         let records =
             leader.batch_at(broker.sources(), range.first_offset).await?.ok_or("the records are remote")?;
         source.disk.reads.run(|| block_in_place(|| letters.copy(&records))).await?;
     } else {
         while letters.add(None, None)? {}
     }
-    if let Some(offsets) = letters.keyless {
-        let why = format!("the topic {:?} is compacted, and takes only those that have a key", topic.name);
-        give_up(broker, leader, offsets, &why);
-    }
     let last = letters.rest.first_offset - 1;
     if letters.batch.record_count() == 0 {
-        return Ok((last, None));
+        return Err(format!(
+            "the topic {:?} is compacted, and takes only dead letters with a key",
+            topic.name
+        )
+        .into());
     }
     let batch = letters.batch.build()?;
     if batch.len() > letters.max_bytes {
         let (name, limit) = (&topic.name, letters.max_bytes);
-        return Err(Failure::Misconfigured(format!(
-            "their headers exceed max.message.bytes={limit} of {name:?}"
-        )));
+        return Err(Failure(format!("its headers exceed max.message.bytes={limit} of {name:?}")));
     }
     match turn {
         Some(turn) => send(&turn, topic, index, batch).await.map(|()| (last, None)),
@@ -209,13 +204,10 @@ async fn write(
     }
 }
 
-/// Returns the name of the share group's dead-letter topic, if the broker's configuration allows that topic. The topic is
+/// Returns `name`, which is a share group's dead-letter topic, if the broker's configuration allows that topic. The topic is
 /// created if it is missing.
-async fn destination(broker: &Broker, group_id: &str) -> Result<String, Failure> {
-    let name = broker.coordinators.groups.configs().dead_letter_topic(group_id);
-    let name = name.ok_or_else(|| Failure::Misconfigured("the group has no dead-letter topic".to_owned()))?;
-    let refuse =
-        |why: String| Err(Failure::Misconfigured(format!("the topic {:?} {why}", format!("{name:.256}"))));
+async fn destination(broker: &Broker, name: String) -> Result<String, Failure> {
+    let refuse = |why: String| Err(Failure(format!("the topic {:?} {why}", format!("{name:.256}"))));
     let config = broker.config.load_full();
     let prefix = config.get(keys::DEAD_LETTER_TOPIC_PREFIX);
     if name.starts_with("__") || !name.starts_with(&prefix) {
@@ -260,23 +252,19 @@ struct DeadLetterBatch<'a> {
     max_bytes: usize,
     /// Whether dead letters need keys, because the dead-letter topic is compacted.
     needs_keys: bool,
-    /// The first and the last offset for which no dead letter was written, because the dead-letter topic needs a key and
-    /// there was none.
-    keyless: Option<(i64, i64)>,
     lease: Lease,
 }
 
 impl DeadLetterBatch<'_> {
     /// Adds the dead letter for the next offset to the batch. Returns false if no offset is left or the dead letter does not
-    /// fit. A record that is too large for the dead-letter topic is not copied.
+    /// fit or lacks a key that it needs. A record that is too large for the dead-letter topic is not copied.
     fn add(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) -> Result<bool, Failure> {
         let (leader, rest) = (self.leader, self.rest);
-        if rest.first_offset > rest.last_offset || self.size_bytes >= BATCH_BYTES {
+        if rest.first_offset > rest.last_offset
+            || self.size_bytes >= BATCH_BYTES
+            || (self.needs_keys && key.is_none())
+        {
             return Ok(false);
-        } else if self.needs_keys && key.is_none() {
-            self.keyless.get_or_insert((rest.first_offset, 0)).1 = rest.first_offset;
-            self.rest.first_offset += 1;
-            return Ok(true);
         }
         let [partition, offset, count] =
             [leader.key.partition.into(), rest.first_offset, rest.delivery_count.into()]
@@ -363,6 +351,6 @@ async fn append(
     let response = pending.append_own(body).await;
     match response.error_code {
         ErrorCode::NONE => Ok(response.uncommitted),
-        code => Err(Failure::Retriable(response.message.unwrap_or_else(|| code.to_string()))),
+        code => Err(Failure(response.message.unwrap_or_else(|| code.to_string()))),
     }
 }
