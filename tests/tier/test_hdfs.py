@@ -59,6 +59,19 @@ def test_every_block_is_synced_and_the_umask_applies_once(test):
         test.prove(f"each of {blocks} blocks is synced, and the group may write the files")
 
 
+@pytest.mark.seconds(15)
+def test_kerberos_does_not_fall_back(test):
+    realm, store = Realm(test), Hdfs(test.scratch / "store")
+    kerberos = {"rsm.config.hdfs.conf.hadoop.security.authentication": "kerberos", "rsm.config.hdfs.kerberos.principal": "alice",
+                "rsm.config.hdfs.kerberos.keytab": realm.keytab("alice")}
+    with Tiered(test, store, kerberos) as server:
+        small_topic(server.wire(), "t")
+        write(server.wire(), "t", 0, 30)
+        wait_until(lambda: "SIMPLE authentication is disabled" in str(health(server)), lambda: f"/health names the refusal: {health(server)}")
+        equal(list(store.objects()), [], "the objects")
+        test.prove("nothing is copied to a NameNode that does not authenticate")
+
+
 @pytest.mark.seconds(20)
 def test_kerberos_with_encrypted_calls_and_blocks(test):
     realm = Realm(test)

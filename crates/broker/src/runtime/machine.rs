@@ -152,6 +152,13 @@ impl Hierarchy {
         };
         let mut limits: Vec<_> =
             own.ancestors().filter_map(|group| Some(of(group, number(group, limit)?))).collect();
+        // Above `memory.high`, the kernel throttles the cgroup until it has reclaimed enough, which anonymous memory prevents.
+        for group in own.ancestors().filter(|_| self.is_v2()) {
+            let high = number(group, "memory.high").map(|bytes| of(group, bytes));
+            limits.extend(
+                high.map(|(limit, used)| (MemoryLimit { of: "the cgroup (memory.high)", ..limit }, used)),
+            );
+        }
         // Only version 1 reports the smallest limit of all ancestors, including those that a container cannot see.
         if !self.is_v2()
             && let Some(statistics) = self.read(own, "memory.stat")
@@ -350,6 +357,8 @@ mod tests {
         assert_eq!(limit_below(root), limit(1 << 20, "the machine"));
         write(root, "sys/fs/cgroup/a/memory.max", "65536\n");
         assert_eq!(limit_below(root), limit(65_536, "the cgroup"));
+        write(root, "sys/fs/cgroup/a/b/memory.high", "4096\n");
+        assert_eq!(limit_below(root), limit(4096, "the cgroup (memory.high)"));
     }
 
     #[test]

@@ -30,7 +30,7 @@ pub fn check_memory_limit(layout: &Layout) -> Option<String> {
         format!(", {} MiB for the JVM of {} [{}]", mib(child.bytes), child.description, child.property)
     });
     Some(format!(
-        "the memory plan exceeds the memory of {}, so the OOM killer may stop this broker: the limit is {} MiB, but the plan \
+        "the memory plan exceeds the memory of {}, so the kernel may throttle this broker or the OOM killer may stop it: the limit is {} MiB, but the plan \
          needs {} MiB ({} MiB of budget [{}], {} MiB of socket buffers [{}]{}); {}, or lower these properties{SET_BUDGET}",
         limit.of,
         limit.bytes / MIB,

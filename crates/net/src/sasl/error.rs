@@ -33,6 +33,8 @@ pub enum ConfigError {
     WrongModule(Mechanism),
     #[error("sasl.jaas.config, {0}")]
     JaasProperty(SyntaxError),
+    #[error("{0} in the JAAS file needs values without ${{...}}: Java system properties are not expanded")]
+    JaasReference(String),
     #[error("the JAAS file {path:?}, {error}")]
     JaasFile { path: String, error: SyntaxError },
     #[error(transparent)]

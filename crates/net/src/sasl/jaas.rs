@@ -19,6 +19,8 @@ const MAX_FILE_BYTES: usize = 1 << 20;
 pub struct Module {
     class: String,
     options: BTreeMap<String, Secret>,
+    /// Whether the module is from a file and has a `${...}`, which Java would expand.
+    has_reference: bool,
 }
 
 impl Module {
@@ -27,8 +29,12 @@ impl Module {
         self.class == mechanism.login_module()
     }
 
-    /// Refuses a JAAS login module that does not belong to one of Kafka's built-in SASL mechanisms.
+    /// Refuses a JAAS login module that does not belong to one of Kafka's built-in SASL mechanisms, or that Java would
+    /// read differently. Only the modules that are used need this check.
     pub fn check(&self) -> Result<(), ConfigError> {
+        if self.has_reference {
+            return Err(ConfigError::JaasReference(self.class.clone()));
+        }
         if Mechanism::ALL.into_iter().any(|mechanism| self.is_for(mechanism)) {
             return Ok(());
         }
@@ -75,10 +81,8 @@ pub(crate) fn parse_sections(text: &str) -> Result<Sections, SyntaxError> {
         parser.expect('{')?;
         let mut modules = Vec::new();
         while !parser.consume('}')? {
-            let module = parser.module()?;
-            if module.options.values().any(|value| value.expose().contains("${")) {
-                return Err(parser.expected("values without ${...}: Java system properties are not expanded"));
-            }
+            let mut module = parser.module()?;
+            module.has_reference = module.options.values().any(|value| value.expose().contains("${"));
             modules.push(module);
         }
         parser.expect(';')?;
@@ -124,7 +128,7 @@ impl Parser<'_> {
             self.expect('=')?;
             options.insert(name, self.value("a value in quotes")?.into());
         }
-        Ok(Module { class, options })
+        Ok(Module { class, options, has_reference: false })
     }
 
     /// Parses a word or a quoted string, as `java.io.StreamTokenizer` reads them.
@@ -233,12 +237,13 @@ mod tests {
                 .unwrap();
         assert_eq!((sections["KafkaServer"].len(), sections["ssl.KafkaServer"].len()), (2, 0));
         assert!(parse_sections("A {};\nA {};").unwrap_err().to_string().starts_with("line 2"));
-        assert!(
-            parse_sections("A { B required p=\"${canary}\"; };")
-                .unwrap_err()
-                .to_string()
-                .contains("not expanded")
-        );
+        let module = Mechanism::Plain.login_module();
+        let file =
+            format!("Used {{ {module} required; }}; Other {{ {module} required p=\"${{canary}}\"; }};");
+        let sections = parse_sections(&file).unwrap();
+        sections["Used"][0].check().unwrap();
+        let error = sections["Other"][0].check().unwrap_err().to_string();
+        assert!(error.contains("not expanded") && !error.contains("canary"), "{error}");
     }
 
     #[test]

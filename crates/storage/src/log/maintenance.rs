@@ -134,6 +134,30 @@ impl Log {
         removed.map(|()| retained)
     }
 
+    /// The log start offset once `retention.ms` and `retention.bytes` have deleted closed local segments from `start` on, whether
+    /// or not they are copied to remote storage. Nothing is deleted while records from `start` on are only remote.
+    pub fn retained_local_start(&self, mut start: i64, now_ms: i64) -> i64 {
+        let config = self.config();
+        let _no_truncation = self.segments.truncations().read();
+        let _no_swap = self.pin_files();
+        let segments = self.all_segments();
+        let Some(first) = segments.partition_point(|it| it.base_offset <= start).checked_sub(1) else {
+            return start;
+        };
+        let total: u64 = segments[first..].iter().map(|segment| segment.size_bytes()).sum();
+        let limit = u64::try_from(config.retention_bytes).ok().filter(|_| config.delete);
+        let mut excess = limit.map_or(0, |limit| total.saturating_sub(limit));
+        for [segment, next] in segments[first..].array_windows() {
+            let size = segment.size_bytes();
+            let is_due = (excess > 0 && excess >= size) || self.is_too_old(segment, &config, now_ms);
+            if !is_due || next.base_offset > self.high_watermark().get() {
+                break;
+            }
+            (start, excess) = (next.base_offset, excess.saturating_sub(size));
+        }
+        start
+    }
+
     /// Applies `retention.bytes` early, as soon as it frees a segment, while the limit on segments is postponing a roll.
     /// Otherwise the active segment, which cannot be deleted without a roll, would keep growing until the next retention
     /// check.

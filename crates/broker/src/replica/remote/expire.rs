@@ -127,7 +127,12 @@ async fn apply_retention(
             limit,
             local_bytes,
         );
-        let start = start.min(log.high_watermark().get());
+        let mut start = start.min(log.high_watermark().get());
+        if copies && start >= copied_end && closed_bytes > 0 {
+            // Local retention waits for a segment's copy, which may never succeed.
+            let log = Arc::clone(&log);
+            start = blocking(move || log.retained_local_start(start, now_ms())).await;
+        }
         if start > log_start {
             blocking(move || partition.persist_log_start(partition.move_log_start(start)?)).await?;
         }

@@ -74,13 +74,8 @@ fn s3(config: &StoreConfig) -> Result<Box<dyn Backend>, String> {
                 config,
                 "rsm.config.aws.access.key.id and rsm.config.aws.secret.access.key (AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY)",
             )?;
-            for (key, variable) in [
-                (Key::ContainerCredentialsRelativeUri, "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"),
-                (Key::ContainerCredentialsFullUri, "AWS_CONTAINER_CREDENTIALS_FULL_URI"),
-                (Key::ContainerAuthorizationTokenFile, "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"),
-            ] {
-                builder =
-                    std::env::var(variable).into_iter().fold(builder, |it, value| it.with_config(key, value));
+            for (key, value) in container_credentials(|name| std::env::var(name).ok())? {
+                builder = builder.with_config(key, value);
             }
         }
         [None, None, ..] => {
@@ -111,6 +106,33 @@ fn s3(config: &StoreConfig) -> Result<Box<dyn Backend>, String> {
         .with_virtual_hosted_style_request(!is_path_style)
         .with_http_connector(http(config, endpoint)?);
     Ok(Bucket::boxed(builder.build().map_err(|error| error.to_string())?, config))
+}
+
+/// The settings for the credentials of an ECS task or an EKS pod, from the variables that `env` looks up.
+///
+/// # Errors
+/// The variables name an endpoint that `object_store` would skip. It would then act in the role of the machine.
+#[cfg(feature = "s3")]
+pub(super) fn container_credentials(
+    env: impl Fn(&str) -> Option<String>,
+) -> Result<Vec<(object_store::aws::AmazonS3ConfigKey, String)>, String> {
+    use object_store::aws::AmazonS3ConfigKey as Key;
+
+    let names = [
+        "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
+        "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+        "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
+    ];
+    let values = names.map(|name| env(name).filter(|value| !value.is_empty()));
+    if let [None, Some(_), None] = values {
+        return Err(format!("{} needs {}; set that too, or configure other credentials", names[1], names[2]));
+    }
+    let keys = [
+        Key::ContainerCredentialsRelativeUri,
+        Key::ContainerCredentialsFullUri,
+        Key::ContainerAuthorizationTokenFile,
+    ];
+    Ok(keys.into_iter().zip(values).filter_map(|(key, value)| Some((key, value?))).collect())
 }
 
 #[cfg(feature = "azure")]

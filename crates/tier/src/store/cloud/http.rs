@@ -5,7 +5,7 @@ use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, HeaderValue, USER_AGENT};
 use http::{Method, StatusCode};
 use http_body_util::{BodyExt, Either, Limited};
-use hyper::body::{Body, Frame, SizeHint};
+use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::{Client, connect};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
@@ -41,6 +41,8 @@ const MAX_DOCUMENT_BYTES: usize = 32 * 1024;
 /// The idle timeout of a connection, below the 20 s after which S3 closes an idle connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a store has to refuse the headers of an upload whose connection it has closed.
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Filler bytes for the placeholder body that `object_store` signs in place of an upload's real body. They are never read;
 /// only their length matters.
@@ -90,6 +92,35 @@ impl Http {
     }
 }
 
+impl Http {
+    /// Sends an upload. A store may refuse it and close the connection before it has read the body, and hyper then reports only
+    /// the failed write. The headers are therefore sent again without the body, to get that refusal.
+    async fn put(
+        &self,
+        head: http::request::Parts,
+        upload: Arc<Upload>,
+    ) -> Result<http::Response<Incoming>, HttpError> {
+        let send = |withheld_for: Option<Duration>| {
+            let withheld = withheld_for.map(|time| Box::pin(tokio::time::sleep(time)));
+            let body = UploadBody { upload: Arc::clone(&upload), sent_bytes: 0, withheld };
+            self.0.request(http::Request::from_parts(head.clone(), Either::Right(body)))
+        };
+        let error = match send(None).await {
+            Ok(response) => return Ok(response),
+            Err(error) => error,
+        };
+        if upload.sent_bytes.load(Relaxed) > 0
+            && !error.is_connect()
+            && upload.failure.lock().is_none()
+            && let Ok(refusal) = send(Some(REFUSAL_TIMEOUT)).await
+            && !refusal.status().is_success()
+        {
+            return Ok(refusal);
+        }
+        Err(http_error(&error))
+    }
+}
+
 impl HttpConnector for Http {
     fn connect(&self, _options: &ClientOptions) -> object_store::Result<HttpClient> {
         Ok(HttpClient::new(self.clone()))
@@ -106,16 +137,15 @@ impl HttpService for Http {
         }
         // Attach the upload's body only to a PUT, because a token request may carry the extensions of the request that it is
         // made for.
-        let body = match head.extensions.remove::<Arc<Upload>>().filter(|_| head.method == Method::PUT) {
-            Some(upload) => Either::Right(UploadBody { upload, sent_bytes: 0 }),
-            None => Either::Left(body),
-        };
+        let upload = head.extensions.remove::<Arc<Upload>>().filter(|_| head.method == Method::PUT);
         let is_listing = head.uri.query().is_some_and(|query| query.contains("prefix="));
-        let response = self
-            .0
-            .request(http::Request::from_parts(head, body))
-            .await
-            .map_err(|error| http_error(&error))?;
+        let response = match upload {
+            Some(upload) => self.put(head, upload).await?,
+            None => {
+                let request = http::Request::from_parts(head, Either::Left(body));
+                self.0.request(request).await.map_err(|error| http_error(&error))?
+            }
+        };
         let limit = match response.status() {
             StatusCode::PARTIAL_CONTENT => usize::MAX,
             StatusCode::OK if is_listing => MAX_LISTING_BYTES,
@@ -170,6 +200,8 @@ impl Upload {
 struct UploadBody {
     upload: Arc<Upload>,
     sent_bytes: u64,
+    /// If set, the body has no bytes, and fails when this time is over.
+    withheld: Option<Pin<Box<tokio::time::Sleep>>>,
 }
 
 impl Body for UploadBody {
@@ -178,12 +210,16 @@ impl Body for UploadBody {
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
-        _: &mut Context<'_>,
+        context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         if self.is_end_stream() {
             return Poll::Ready(None);
         }
-        let UploadBody { upload, sent_bytes } = &mut *self;
+        let UploadBody { upload, sent_bytes, withheld } = &mut *self;
+        if let Some(time) = withheld {
+            ready!(time.as_mut().poll(context));
+            return Poll::Ready(Some(Err("the body is withheld")));
+        }
         Poll::Ready(Some(match upload.attempt.check().and_then(|()| upload.source.window(*sent_bytes)) {
             Ok(window) => {
                 *sent_bytes += window.len() as u64;

@@ -113,7 +113,8 @@ impl<S: ObjectStore + PaginatedListStore> Backend for Bucket<S> {
                 self.remove(&object.location).await?;
                 attempt.progress(STEP_BYTES);
             }
-            page_token = page.page_token;
+            // Some servers end a listing with an empty token.
+            page_token = page.page_token.filter(|token| !token.is_empty());
             if page_token.is_none() {
                 return Ok(());
             }

@@ -235,3 +235,17 @@ async fn responses_are_classified_and_no_error_shows_a_secret() {
         }
     }
 }
+
+#[cfg(feature = "s3")]
+#[test]
+fn an_endpoint_for_container_credentials_is_used_or_refused() {
+    let with = |suffixes: &[&str]| {
+        let env = |name: &str| suffixes.iter().any(|it| name.ends_with(it)).then(|| "value".to_owned());
+        super::clients::container_credentials(env).map(|settings| settings.len())
+    };
+    assert_eq!(
+        [with(&[]), with(&["RELATIVE_URI"]), with(&["FULL_URI", "TOKEN_FILE"])],
+        [Ok(0), Ok(1), Ok(2)]
+    );
+    assert!(with(&["FULL_URI"]).unwrap_err().contains("needs AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"));
+}

@@ -37,13 +37,9 @@ impl Settings {
         let mut hadoop = Configuration::load(dir.as_deref(), env)?;
         config.hadoop_properties().for_each(|(name, value)| hadoop.set(name, value));
 
-        // weir applies the umask and the timeouts itself. Unlike Hadoop, it allows the fallback unless that is turned off.
-        let defaults = [
-            (UMASK, "000"),
-            ("ipc.client.connect.timeout", "0"),
-            ("ipc.client.rpc-timeout.ms", "0"),
-            (SIMPLE_FALLBACK, "true"),
-        ];
+        // weir applies the umask and the timeouts itself.
+        let defaults =
+            [(UMASK, "000"), ("ipc.client.connect.timeout", "0"), ("ipc.client.rpc-timeout.ms", "0")];
         let mut properties =
             BTreeMap::from(defaults.map(|(name, value)| (name.to_owned(), value.to_owned())));
         for name in hadoop.names() {
