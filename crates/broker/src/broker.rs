@@ -179,6 +179,7 @@ impl Broker {
             topics: &self.replicas.topics,
             telemetry: &self.telemetry,
             files: &self.replicas.logs.shared().handles,
+            memory: &self.memory.budgets.work,
             remote: self.replicas.remote.as_ref().map(|it| &it.reads),
         }
     }

@@ -102,6 +102,12 @@ fn note_end(broker: &Broker, state: &ConnectionState, error: ConnectionError) {
         ConnectionError::Receive(_) | ConnectionError::Io(_) | ConnectionError::Refused => {
             tracing::debug!(connection = state.id, peer = %state.peer, "connection closed: {error}");
         }
+        ConnectionError::Records { .. } => {
+            broker.telemetry.read_failed(&error);
+            if let Some(suppressed) = broker.telemetry.storage_log.allow() {
+                tracing::error!(connection = state.id, peer = %state.peer, suppressed, "closing the connection: {error}");
+            }
+        }
         ConnectionError::Encode(_) | ConnectionError::ResponseChanged(_) => {
             // A client can make the encoding of a response fail, with strings that an error message repeats. This log line
             // is therefore rate-limited like those of other client errors.

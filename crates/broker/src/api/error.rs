@@ -16,6 +16,14 @@ pub(crate) enum ConnectionError {
     /// Sending a response to the client failed.
     #[error(transparent)]
     Io(#[from] io::Error),
+    /// The records of a response could not be read from their file, or the kernel refused to send them.
+    #[error("cannot send records from {}: {error}", path.display())]
+    Records {
+        /// The file of the records.
+        path: Box<std::path::Path>,
+        /// The error of the system call.
+        error: io::Error,
+    },
     /// The peer does not speak the Kafka protocol.
     #[error("the peer sent {0}, not the Kafka protocol; check its port and its security.protocol")]
     Foreign(&'static str),

@@ -1,6 +1,7 @@
 //! Topics and partitions on this broker: appends, reads and delayed fetches.
 
 pub(crate) mod append;
+mod check;
 pub(crate) mod cleaner;
 mod counted;
 pub(crate) mod disk;

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use tokio::sync::{RwLock as AsyncRwLock, RwLockReadGuard, RwLockWriteGuard};
+use weir_budget::{Budget, Holder};
 use weir_metadata::properties::tiering::METADATA_TOPIC;
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::records::{BatchHeader, TimestampedOffset};
@@ -18,9 +19,11 @@ use weir_storage::{
 };
 
 use super::Watch;
+use super::check::Check;
 use super::disk::DiskQueues;
 use super::leader::Replication;
 use super::leadership::{Leadership, LeadershipCell};
+use super::read::ABORTED_BYTES;
 use super::record_source::{LocalRecords, RecordSource};
 use super::remote_log::RemoteLog;
 use super::replay::{self, ReplayError, StoredBatch};
@@ -28,6 +31,9 @@ use super::syncs::SyncState;
 use super::transactions::Guards;
 use super::watchers::Watchers;
 use crate::telemetry::metrics::Traffic;
+
+/// The aborted transactions that a read lists without a lease.
+const FEW_ABORTED: usize = 16;
 
 /// How long the broker's own appends wait for the high watermark.
 pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -298,7 +304,7 @@ impl Partition {
     }
 
     /// Locates up to `max_bytes` of records from `offset`. With `min_one_batch`, the first batch may exceed the limit.
-    /// `max_aborted` is that of [`Log::read_committed`].
+    /// `max_aborted` is that of [`Log::read_checked`]. `memory` covers what the lookup needs until it returns.
     pub(crate) fn read(
         &self,
         offset: i64,
@@ -306,12 +312,24 @@ impl Partition {
         min_one_batch: bool,
         isolation: Isolation,
         max_aborted: usize,
+        memory: &Budget,
     ) -> Result<PartitionRead, StorageError> {
-        let read = match isolation {
+        let check = Check { disk: &self.disk, memory };
+        let for_consumer =
+            |most| self.log.read_checked(offset, (max_bytes, min_one_batch), (isolation, most), &check);
+        let mut read = match isolation {
             Isolation::LogEnd => self.log.read_for_follower(offset, max_bytes, min_one_batch)?,
-            Isolation::Committed => self.log.read_committed(offset, max_bytes, min_one_batch, max_aborted)?,
-            Isolation::HighWatermark => self.log.read(offset, max_bytes, min_one_batch, isolation)?,
+            _ => for_consumer(max_aborted.min(FEW_ABORTED))?,
         };
+        // Most reads have few aborted transactions. A longer list is made only under its lease.
+        if read.aborted.len() >= FEW_ABORTED
+            && let most = max_aborted.min(memory.available() as usize / ABORTED_BYTES / 2)
+            && most > read.aborted.len()
+            && let Ok(_lease) =
+                memory.try_lease((most * ABORTED_BYTES) as u64, Holder::new("aborted transactions", 0))
+        {
+            read = for_consumer(most)?;
+        }
         Ok(PartitionRead {
             records: read.range.filter(|range| range.length > 0).map(|range| {
                 RecordSource::Local(LocalRecords::new(range, &self.disk, isolation, || {

@@ -92,6 +92,10 @@ impl Prefetch {
         };
         if let Some(reader) = state.readers.iter_mut().find(continues) {
             (reader.position, reader.sent_at) = (position, now);
+            if reader.wanted_to == end {
+                // These are still the bytes of the first miss, which are sent after their check.
+                return false;
+            }
             (reader.loaded_to, reader.wanted_to) = (reader.loaded_to.max(end), end + LEAD_BYTES);
             let needs_thread = reader.needs_step() && state.threads < self.max_threads;
             state.threads += usize::from(needs_thread);

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use weir_budget::Lease;
+use weir_budget::{Budget, Lease};
 use weir_protocol::messages::ErrorCode;
 use weir_replication::EpochEnd;
 use weir_replication::leader::divergence;
@@ -23,7 +23,7 @@ use crate::telemetry::Telemetry;
 use crate::telemetry::metrics::{Metrics, Traffic};
 
 /// Memory of an aborted transaction in a response: as it was read, and encoded.
-const ABORTED_BYTES: usize = 64;
+pub(super) const ABORTED_BYTES: usize = 64;
 /// A partition's records end after this many aborted transactions. A fetch of 1 MiB cannot hold as many.
 const MAX_ABORTED: usize = 8192;
 
@@ -55,6 +55,8 @@ pub(crate) struct Sources<'a> {
     pub(crate) topics: &'a Topics,
     pub(crate) telemetry: &'a Telemetry,
     pub(crate) files: &'a FileHandles,
+    /// The memory for a lookup while it runs.
+    pub(crate) memory: &'a Budget,
     /// The reader of remote segments, or `None` while tiered storage is disabled.
     pub(crate) remote: Option<&'a Arc<RemoteReads>>,
 }
@@ -87,8 +89,15 @@ struct Lookup {
 }
 
 impl Lookup {
-    fn run(self, partition: &Partition) -> Result<PartitionRead, StorageError> {
-        partition.read(self.offset, self.max_bytes, self.min_one_batch, self.isolation, self.max_aborted)
+    fn run(self, partition: &Partition, memory: &Budget) -> Result<PartitionRead, StorageError> {
+        partition.read(
+            self.offset,
+            self.max_bytes,
+            self.min_one_batch,
+            self.isolation,
+            self.max_aborted,
+            memory,
+        )
     }
 }
 
@@ -389,7 +398,7 @@ impl FetchPlan {
         let lookup =
             Lookup { offset: wanted.fetch_offset, max_bytes, min_one_batch: first, isolation, max_aborted };
         let (mut result, epoch) = (PartitionFetch::of(wanted, partition), partition.leader_epoch());
-        match partition.log().if_cached(|| lookup.run(partition)) {
+        match partition.log().if_cached(|| lookup.run(partition, sources.memory)) {
             Some(local) => self.complete(&mut result, sources, params, (partition, lookup), local),
             None => {
                 (result.deferred, self.has_deferred) = (Some((Arc::clone(partition), lookup, epoch)), true)
@@ -415,8 +424,11 @@ impl FetchPlan {
                 Some(_) if !is_first && sources.lacks_descriptors() => self.is_urgent = true,
                 Some((partition, lookup, epoch)) => {
                     let lookup = Lookup { min_one_batch: is_first, ..lookup };
-                    let local =
-                        partition.disk.reads_up_to(lookup.isolation).run(|| lookup.run(&partition)).await;
+                    let local = partition
+                        .disk
+                        .reads_up_to(lookup.isolation)
+                        .run(|| lookup.run(&partition, sources.memory))
+                        .await;
                     // Check the leader epoch again after the disk lookup, because the log may have been truncated under
                     // another leader meanwhile.
                     match partition.role(epoch) {

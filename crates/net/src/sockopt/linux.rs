@@ -4,6 +4,7 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 
 use libc::{c_int, socklen_t};
+use rustix::io::Errno;
 use rustix::net::SendFlags;
 
 use super::Arrivals;
@@ -43,7 +44,13 @@ pub(crate) fn send_file(
     offset: &mut u64,
     bytes: usize,
 ) -> io::Result<usize> {
-    Ok(rustix::fs::sendfile(socket, file, Some(offset), bytes)?)
+    match rustix::fs::sendfile(socket, file, Some(&mut *offset), bytes) {
+        // The file system has no splice support, or a seccomp profile denies the call.
+        Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP | Errno::PERM) => {
+            super::copy_file(socket, file, offset, bytes)
+        }
+        sent => Ok(sent?),
+    }
 }
 
 /// Kernel memory in the receive queue and in the send queue: `r` and `w` of `ss -m`. The second value is `rb`. All are zero if

@@ -6,7 +6,7 @@
 mod system;
 
 use std::io;
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 
 use libc::{c_int, socklen_t};
 
@@ -24,6 +24,23 @@ pub(crate) struct Arrivals {
     pub(crate) segment_bytes: u32,
     /// The time since the socket last accepted one.
     pub(crate) silence_ms: u32,
+}
+
+/// Sends up to `bytes` bytes of `file` through a buffer, and advances `offset` past what was sent. It is not inlined, so that only
+/// its callers have that buffer on their stacks.
+#[inline(never)]
+pub(crate) fn copy_file(
+    socket: &impl AsFd,
+    file: BorrowedFd<'_>,
+    offset: &mut u64,
+    bytes: usize,
+) -> io::Result<usize> {
+    let mut window = [0; 16 * 1024];
+    let length = bytes.min(window.len());
+    let read = rustix::io::pread(file, &mut window[..length], *offset)?;
+    let sent = rustix::net::send(socket, &window[..read], NO_SIGNAL)?;
+    *offset += sent as u64;
+    Ok(sent)
 }
 
 /// Kernel memory in the receive queue and in the send queue.

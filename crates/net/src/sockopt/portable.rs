@@ -1,11 +1,12 @@
 //! Stand-ins for `linux.rs` on other Unix systems, which run the client. The kernel keeps its own buffer sizes.
 
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::AsFd;
 
 use rustix::net::SendFlags;
 
 use super::Arrivals;
+pub(crate) use super::copy_file as send_file;
 
 pub(crate) const MORE: SendFlags = SendFlags::empty();
 /// No send flag is needed to suppress SIGPIPE, because Rust programs ignore that signal.
@@ -25,20 +26,6 @@ pub(crate) fn clamp_window(_: &impl AsFd, _: usize) -> io::Result<()> {
 
 pub(crate) fn unsent_limit(_: &impl AsFd) -> Option<usize> {
     None
-}
-
-pub(crate) fn send_file(
-    socket: &impl AsFd,
-    file: BorrowedFd<'_>,
-    offset: &mut u64,
-    bytes: usize,
-) -> io::Result<usize> {
-    let mut window = [0; 16 * 1024];
-    let length = bytes.min(window.len());
-    let read = rustix::io::pread(file, &mut window[..length], *offset)?;
-    let sent = rustix::net::send(socket, &window[..read], NO_SIGNAL)?;
-    *offset += sent as u64;
-    Ok(sent)
 }
 
 pub(crate) fn queued_bytes_and_receive_size(_: &impl AsFd) -> ([u32; 2], u32) {

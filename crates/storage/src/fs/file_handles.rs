@@ -15,6 +15,7 @@ use std::sync::{Arc, Weak};
 
 use crate::fs::disk::Disk;
 use crate::fs::no_wait;
+use crate::fs::unchecked::Unchecked;
 use crate::sync::Mutex;
 use crate::sync::rank::FILE_HANDLE;
 
@@ -29,6 +30,7 @@ pub struct FileHandle {
     /// The file's length when a range of it was last loaded into the page cache. Reading a page below this position may
     /// trigger the kernel's read-ahead.
     pub(super) marked_below: AtomicU64,
+    pub(crate) unchecked: Unchecked,
     open: Arc<AtomicUsize>,
 }
 
@@ -39,6 +41,7 @@ impl FileHandle {
             file,
             search_hint: AtomicU16::new(0),
             marked_below: AtomicU64::new(0),
+            unchecked: Unchecked::default(),
             path,
             writable: false,
             open: Arc::new(AtomicUsize::new(1)),
@@ -79,12 +82,21 @@ pub(crate) struct HandleSlot {
     /// Set when the cache of open files closed a writable handle of this file. A later sync may then miss a write-back
     /// error, which the kernel forgets once it evicts the inode.
     has_evicted_writes: AtomicBool,
+    /// Set once a handle that had missed the page cache was closed. The next one does not know what was checked.
+    has_missed: AtomicBool,
 }
 
 impl HandleSlot {
     /// Closes the file as soon as its last user drops the handle.
     pub(crate) fn close(&self) {
-        *self.current.lock() = None;
+        self.take(&mut self.current.lock());
+    }
+
+    /// Empties `current`, which is this slot's locked handle.
+    fn take(&self, current: &mut Option<Arc<FileHandle>>) -> Option<Arc<FileHandle>> {
+        current.take().inspect(|it| {
+            self.has_missed.fetch_or(it.unchecked.has_missed(), Ordering::Relaxed);
+        })
     }
 
     pub(crate) fn has_evicted_writes(&self) -> bool {
@@ -190,6 +202,10 @@ impl FileHandles {
                 return Err(io::ErrorKind::NotFound.into());
             }
             let handle = Arc::new(self.open(access, path())?);
+            slot.take(&mut current);
+            if slot.has_missed.load(Ordering::Relaxed) {
+                handle.note_miss(0);
+            }
             *current = Some(Arc::clone(&handle));
             slot.used.store(true, Ordering::Relaxed);
             handle
@@ -226,6 +242,7 @@ impl FileHandles {
             file,
             search_hint: AtomicU16::new(0),
             marked_below: AtomicU64::new(0),
+            unchecked: Unchecked::default(),
             path,
             writable: access == Access::Write,
             open: Arc::clone(&self.open),
@@ -247,7 +264,7 @@ impl FileHandles {
             // Do not wait for a file's lock while holding the cache's shared lock. A locked file is in use right now.
             match slot.current.try_lock() {
                 Some(mut current) => {
-                    if current.take().is_some_and(|handle| handle.writable) {
+                    if slot.take(&mut current).is_some_and(|handle| handle.writable) {
                         slot.mark_evicted_writes();
                     }
                     slot.queued.store(false, Ordering::Relaxed);

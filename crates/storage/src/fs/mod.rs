@@ -11,3 +11,4 @@ pub(crate) mod probe;
 pub(crate) mod reserve;
 mod simulated;
 pub(crate) mod spool;
+pub(crate) mod unchecked;

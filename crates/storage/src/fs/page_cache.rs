@@ -88,7 +88,7 @@ pub(crate) fn read_cached(file: &File, buffer: &mut [u8], position: u64) -> Opti
     }
 }
 
-/// Waits until up to `length` bytes of a file are in the page cache, without copying them. Advances `position` by their number
+/// Waits until up to `length` bytes of a file are in the page cache, without copying them if it can. Advances `position` by their number
 /// and returns it; 0 means the end of the file.
 pub fn load_into_page_cache(file: &File, position: &mut u64, length: usize) -> io::Result<usize> {
     static NULL: OnceLock<File> = OnceLock::new();
@@ -99,7 +99,21 @@ pub fn load_into_page_cache(file: &File, position: &mut u64, length: usize) -> i
             NULL.get_or_init(|| opened)
         }
     };
-    Ok(rustix::io::retry_on_intr(|| rustix::fs::sendfile(null, file, Some(&mut *position), length))?)
+    match rustix::io::retry_on_intr(|| rustix::fs::sendfile(null, file, Some(&mut *position), length)) {
+        // The file system has no splice support, or a seccomp profile denies the call.
+        Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP | Errno::PERM) => {
+            let (mut window, start) = ([0; 16 << 10], *position);
+            while let left @ 1.. = length - (*position - start) as usize {
+                let window = &mut window[..left.min(16 << 10)];
+                match rustix::io::retry_on_intr(|| rustix::io::pread(file, &mut *window, *position))? {
+                    0 => break,
+                    count => *position += count as u64,
+                }
+            }
+            Ok((*position - start) as usize)
+        }
+        loaded => Ok(loaded?),
+    }
 }
 
 impl FileHandle {
@@ -112,6 +126,19 @@ impl FileHandle {
             Some(has_pages) => has_pages && matches!(read(last), Ok(1) | Err(Errno::OPNOTSUPP)),
             None => read(position) == Ok(1) && read(last) == Ok(1),
         }
+    }
+
+    /// Records a cache miss unless all of this range is in the page cache. Call it before a read that may wait for the disk.
+    pub(crate) fn note_if_uncached(&self, position: u64, length: u64) {
+        if !has_pages(self.file(), position, length.max(1))
+            .unwrap_or_else(|| self.is_cached(position, length))
+        {
+            self.note_miss(position);
+        }
+    }
+
+    pub(crate) fn note_miss(&self, position: u64) {
+        self.unchecked.missed(position, self.file().metadata().map_or(u64::MAX, |it| it.len()));
     }
 
     /// How many bytes from `position` the kernel may request from the disk for a read of `length` bytes, including its
@@ -136,6 +163,7 @@ impl FileHandle {
     /// False after an error, before Linux 6.5, and unless the file is on a block device that reads ahead by 128 KiB to 1 MiB.
     pub fn load(&self, mut position: u64, length: u64) -> bool {
         let Ok(metadata) = self.file().metadata() else { return false };
+        self.note_if_uncached(position, length.min(metadata.len().saturating_sub(position)));
         let is_supported = self.marked_below.load(Ordering::Relaxed) > 0
             || (has_pages(self.file(), position, 1).is_some()
                 && read_ahead_bytes(metadata.dev())
@@ -149,6 +177,7 @@ impl FileHandle {
 
     /// Starts reading about 1 MiB from `position`, in requests that the device can serve in parallel. It may block.
     pub fn read_ahead(&self, position: u64) {
+        self.note_miss(position);
         for skip in (0..READ_AHEAD_BYTES).step_by(ADVICE_STEP_BYTES as usize) {
             let length = NonZeroU64::new(READ_AHEAD_BYTES - skip);
             // The advice is only an optimization, so errors are ignored.

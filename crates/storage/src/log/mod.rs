@@ -20,6 +20,7 @@ mod abort_check;
 mod aborted;
 pub(crate) mod append;
 mod body;
+pub(crate) mod checked_read;
 pub(crate) mod cleaner;
 mod compacted;
 mod flush;

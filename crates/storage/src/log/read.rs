@@ -138,22 +138,6 @@ impl Log {
         self.retry_on_removal(|| self.read_once(offset, max_bytes, min_one_batch, isolation, MAX_ABORTED))
     }
 
-    /// [`Self::read`] up to the last stable offset. The records end after the marker of the `max_aborted`-th aborted transaction.
-    ///
-    /// # Errors
-    /// As [`Self::read`].
-    pub fn read_committed(
-        &self,
-        offset: i64,
-        max_bytes: u32,
-        min_one_batch: bool,
-        max_aborted: usize,
-    ) -> Result<LogRead, StorageError> {
-        self.retry_on_removal(|| {
-            self.read_once(offset, max_bytes, min_one_batch, Isolation::Committed, max_aborted)
-        })
-    }
-
     /// [`Self::read`] for a follower, up to the log end. Where a segment or its end is missing, it reports that and continues
     /// with the next segment, as Kafka does: no replica could otherwise be added while the gap is retained.
     ///
@@ -175,7 +159,7 @@ impl Log {
         }
     }
 
-    fn read_once(
+    pub(super) fn read_once(
         &self,
         offset: i64,
         max_bytes: u32,
@@ -378,7 +362,7 @@ impl Log {
         }
     }
 
-    fn out_of_range(&self, offset: i64) -> StorageError {
+    pub(super) fn out_of_range(&self, offset: i64) -> StorageError {
         StorageError::OffsetOutOfRange {
             topic_partition: self.topic_partition.clone(),
             offset,

@@ -1,5 +1,9 @@
 //! The positions of the last few appended batches, so that a reader at the end of a log needs no index and no read.
 
+use std::time::{Duration, Instant};
+
+/// Batches are assumed to stay in the page cache for this long after their append.
+const FRESH_FOR: Duration = Duration::from_millis(200);
 /// The number of recently appended batches whose positions a log remembers.
 const BATCHES: usize = 16;
 
@@ -15,15 +19,25 @@ pub(crate) struct RecentBatch {
 /// The batches that were most recently appended to a log. No memory is allocated until the first append.
 #[derive(Debug, Default)]
 pub(crate) struct RecentBatches {
-    batches: Option<Box<[RecentBatch; BATCHES]>>,
+    batches: Option<Box<Batches>>,
     next: u8,
     count: u8,
+}
+
+#[derive(Debug, Default)]
+struct Batches {
+    ring: [RecentBatch; BATCHES],
+    /// A time, and an offset from which all batches were appended since then.
+    fresh: Option<(Instant, i64)>,
 }
 
 impl RecentBatches {
     pub(crate) fn push(&mut self, batch: RecentBatch) {
         let batches = self.batches.get_or_insert_with(Box::default);
-        if let Some(place) = batches.get_mut(usize::from(self.next)) {
+        let now = Instant::now();
+        batches.fresh.take_if(|(since, _)| now - *since >= FRESH_FOR / 2);
+        batches.fresh.get_or_insert((now, batch.base_offset));
+        if let Some(place) = batches.ring.get_mut(usize::from(self.next)) {
             *place = batch;
         }
         self.next = (self.next + 1) % BATCHES as u8;
@@ -34,10 +48,16 @@ impl RecentBatches {
     pub(crate) fn find(&self, offset: i64) -> Option<RecentBatch> {
         let batches = self.batches.as_ref()?;
         (1..=usize::from(self.count))
-            .filter_map(|back| batches.get((usize::from(self.next) + BATCHES - back) % BATCHES))
+            .filter_map(|back| batches.ring.get((usize::from(self.next) + BATCHES - back) % BATCHES))
             .take_while(|batch| batch.last_offset >= offset)
             .find(|batch| batch.base_offset <= offset)
             .copied()
+    }
+
+    /// Whether `offset` was appended only a moment ago.
+    pub(crate) fn is_fresh(&self, offset: i64) -> bool {
+        let fresh = self.batches.as_ref().and_then(|it| it.fresh);
+        fresh.is_some_and(|(since, first)| offset >= first && since.elapsed() < FRESH_FOR)
     }
 
     /// Forgets all batches, once their positions no longer refer to the active segment.

@@ -265,18 +265,7 @@ impl Scrubber {
             };
             report.bytes += batch.size_bytes;
             let header = &batch.header;
-            let fault =
-                if batch.is_v2() && header.base_offset != self.cursor.expected && !log.allows_gap(segment)? {
-                    Some(format!("expected offset {}, found {}", self.cursor.expected, header.base_offset))
-                } else {
-                    match scanner.has_valid_crc(&batch) {
-                        Ok(true) => None,
-                        Ok(false) => Some("its CRC is wrong".to_owned()),
-                        Err(ScanError::Io(error)) => return Err(failed(error)),
-                        Err(ScanError::Bad { reason, .. }) => Some(reason),
-                    }
-                };
-            if let Some(reason) = fault {
+            if let Some(reason) = log.fault_of(segment, &mut scanner, &batch, self.cursor.expected, true)? {
                 report.damaged += 1;
                 log.record_corruption(Damage {
                     segment_base_offset: segment.base_offset,

@@ -13,6 +13,7 @@ use weir_protocol::records::{
 
 use crate::fs::disk::Disk;
 use crate::fs::file_handles::FileHandle;
+use crate::fs::no_wait;
 
 /// The size of the read buffer for a single offset lookup.
 pub(crate) const LOOKUP_WINDOW_BYTES: usize = 4096;
@@ -70,6 +71,7 @@ pub(crate) struct Scanner<'a> {
     position: u64,
     end: u64,
     sparse: bool,
+    is_checking: bool,
 }
 
 impl<'a> Scanner<'a> {
@@ -82,7 +84,22 @@ impl<'a> Scanner<'a> {
         end: u64,
     ) -> Self {
         debug_assert!(window.len() >= SPARSE_READ_BYTES);
-        Self { disk, handle, window, window_start: 0, window_length: 0, position, end, sparse: false }
+        Self {
+            disk,
+            handle,
+            window,
+            window_start: 0,
+            window_length: 0,
+            position,
+            end,
+            sparse: false,
+            is_checking: false,
+        }
+    }
+
+    /// For a caller that has recorded the cache misses of its range, and checks all of it.
+    pub(crate) fn checking(self) -> Self {
+        Self { is_checking: true, ..self }
     }
 
     /// The position in the segment file at which the scan expects the next batch.
@@ -101,8 +118,12 @@ impl<'a> Scanner<'a> {
             let length = most.min(available);
             let window = self.window.get_mut(..length).unwrap_or_default();
             self.handle.check_reach(position, window.len())?;
-            self.window_length =
-                self.disk.read_at(self.handle.file(), self.handle.path(), window, position)?;
+            if !no_wait::is_on() && !self.is_checking {
+                self.handle.note_if_uncached(position, window.len() as u64);
+            }
+            let read = self.disk.read_at(self.handle.file(), self.handle.path(), window, position);
+            // Before Linux 6.5, even a read that does not wait starts to load the bytes that it misses.
+            self.window_length = read.inspect_err(|_| self.handle.note_miss(position))?;
             self.window_start = position;
         }
         let from = (position - self.window_start) as usize;
@@ -144,7 +165,7 @@ impl<'a> Scanner<'a> {
         if !batch.is_v2() && !self.legacy_has_valid_crc(&batch)? {
             return Err(bad(format!("a message of magic {magic} has a wrong CRC")));
         }
-        self.sparse = size_bytes > self.window.len() as u64 / 2;
+        self.sparse = !self.is_checking && size_bytes > self.window.len() as u64 / 2;
         self.position = position + size_bytes;
         Ok(Some(batch))
     }

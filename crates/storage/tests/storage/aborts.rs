@@ -25,7 +25,14 @@ fn a_read_with_too_many_aborts_ends_where_its_list_does() {
     Batch::marker(2, 0, false, 0).append(&log).unwrap();
     let (mut offset, mut reads) = (0, 0);
     while offset < log.log_end_offset().get() {
-        let read = log.read_committed(offset, 1 << 20, true, 300).unwrap();
+        let read = log
+            .read_checked(
+                offset,
+                (1 << 20, true),
+                (weir_storage::Isolation::Committed, 300),
+                &crate::common::NoResources,
+            )
+            .unwrap();
         let range = read.range.unwrap();
         assert_eq!(range.position + u64::from(range.length + read.withheld_bytes), log.size_bytes());
         let end = headers(&bytes_of(&range)).last().unwrap().next_offset();

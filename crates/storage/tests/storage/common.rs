@@ -244,3 +244,16 @@ pub(crate) fn run_deletes(manager: &weir_storage::LogManager, now: std::time::In
     manager.dirs().iter().for_each(|dir| manager.run_deletes_in(dir, now));
     manager.pending_deletes()
 }
+
+/// Lets a check of batches use its own small buffer, without reading ahead.
+pub(crate) struct NoResources;
+
+impl weir_storage::CheckResources for NoResources {
+    fn with_window<T>(&self, check: impl FnOnce(&mut [u8]) -> T) -> T {
+        check(&mut [])
+    }
+
+    fn load(&self, range: &weir_storage::FileRange) -> u64 {
+        range.length.into()
+    }
+}

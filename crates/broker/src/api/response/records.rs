@@ -9,6 +9,7 @@ use weir_net::Receiver;
 use weir_storage::FileRange;
 use weir_tier::segment::SendTurns;
 
+use crate::api::error::ConnectionError;
 use crate::replica::RecordSource;
 use crate::runtime::scheduling::watch_yields;
 use crate::runtime::task::block_in_place;
@@ -19,7 +20,7 @@ const WINDOW_BYTES: u64 = 1 << 20;
 const CACHED_FOR: Duration = Duration::from_millis(100);
 
 /// Sends fetched records to the client. Not cancel-safe: after a cancelled send, the connection must be closed.
-pub(super) async fn send(records: &RecordSource, receiver: &Receiver) -> io::Result<()> {
+pub(super) async fn send(records: &RecordSource, receiver: &Receiver) -> Result<(), ConnectionError> {
     let window_bytes = if records.is_remote() { SendTurns::TURN_BYTES } else { WINDOW_BYTES };
     for range in records.ranges() {
         let end = range.position + u64::from(range.length);
@@ -27,10 +28,36 @@ pub(super) async fn send(records: &RecordSource, receiver: &Receiver) -> io::Res
             if let RecordSource::Remote(remote, _) = records {
                 watch_yields(std::pin::pin!(remote.turns.wait())).await;
             }
-            send_window(records, range, start, end.min(start + window_bytes), receiver).await?;
+            send_window(records, range, start, end.min(start + window_bytes), receiver)
+                .await
+                .map_err(|error| attribute(error, range))?;
         }
     }
     Ok(())
+}
+
+/// Tells our own failures from those of the connection. An error without a number comes from TLS, from a disk queue that has
+/// reported it, or from a truncation.
+fn attribute(error: io::Error, range: &FileRange) -> ConnectionError {
+    use io::ErrorKind::{
+        BrokenPipe, ConnectionAborted, ConnectionReset, HostUnreachable, NetworkDown, NetworkUnreachable,
+        NotConnected, TimedOut,
+    };
+    let is_of_peer = matches!(
+        error.kind(),
+        BrokenPipe
+            | ConnectionAborted
+            | ConnectionReset
+            | HostUnreachable
+            | NetworkDown
+            | NetworkUnreachable
+            | NotConnected
+            | TimedOut
+    );
+    if is_of_peer || error.raw_os_error().is_none() {
+        return error.into();
+    }
+    ConnectionError::Records { path: range.file.path().into(), error }
 }
 
 async fn send_window(

@@ -126,6 +126,7 @@ impl Fixture {
                 topics: &self.topics,
                 telemetry: &Telemetry::new([], 1),
                 files: &self.logs.shared().handles,
+                memory: &Budget::root("work", 1 << 20),
             },
             image: &ArcSwap::from_pointee(MetadataImage::empty()),
             throttle: &self.throttles.leader,

@@ -46,7 +46,16 @@ impl ShareLeader {
         let (partition, offset) = (&self.partition(), fetch.offset);
         let isolation = if fetch.read_committed { Isolation::Committed } else { Isolation::HighWatermark };
         let local = partition
-            .look_up(|| partition.read(offset, fetch.max_bytes, fetch.min_one_batch, isolation, MAX_ABORTED))
+            .look_up(|| {
+                partition.read(
+                    offset,
+                    fetch.max_bytes,
+                    fetch.min_one_batch,
+                    isolation,
+                    MAX_ABORTED,
+                    sources.memory,
+                )
+            })
             .await;
         let read = match sources.remote.zip(partition.remote_holding(offset)) {
             Some((reads, remote)) => reads.fetch(remote, partition, fetch)?,

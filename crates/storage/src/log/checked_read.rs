@@ -1,0 +1,159 @@
+//! Checks the CRCs and offsets of the batches that a consumer gets from the disk, because most clients do not.
+//!
+//! Batches that have stayed in the page cache since they were appended or checked are not read ([`Unchecked`]).
+//!
+//! [`Unchecked`]: crate::fs::unchecked::Unchecked
+
+use crate::error::StorageError;
+use crate::fs::no_wait;
+use crate::log::read::{FileRange, Isolation, LogRead};
+use crate::log::{Damage, Log};
+use crate::segment::scan::{LOOKUP_WINDOW_BYTES, ScanError, Scanner, StoredBatch};
+use crate::segment::{LOG_SUFFIX, Segment};
+
+/// A read ends with the batch that takes its check beyond this size, so that it holds the disk only briefly.
+const MAX_CHECKED_BYTES: u64 = 16 << 20;
+/// A lookup that must not wait checks cached batches up to this size itself, so that a hung disk does not stop their readers.
+const MAX_INLINE_BYTES: u32 = 4 << 20;
+
+/// What a check of batches needs from its caller.
+pub trait CheckResources {
+    /// Calls `check` with a buffer for reading, which may be empty.
+    fn with_window<T>(&self, check: impl FnOnce(&mut [u8]) -> T) -> T;
+
+    /// Announces that `range` is read next, and may wait for the disk. Returns how many of its bytes need no further call.
+    fn load(&self, range: &FileRange) -> u64;
+}
+
+impl Log {
+    /// [`Self::read`] for a consumer. The records end before the first corrupt batch that has come from the disk, and after the
+    /// marker of the `max_aborted`-th aborted transaction.
+    ///
+    /// # Errors
+    /// As [`Self::read`]; [`StorageError::CorruptBatch`] if the first batch is corrupt.
+    pub fn read_checked(
+        &self,
+        offset: i64,
+        (max_bytes, min_one_batch): (u32, bool),
+        (isolation, max_aborted): (Isolation, usize),
+        resources: &impl CheckResources,
+    ) -> Result<LogRead, StorageError> {
+        self.retry_on_removal(|| {
+            let mut read = self.read_once(offset, max_bytes, min_one_batch, isolation, max_aborted)?;
+            let Some(range) = &mut read.range else { return Ok(read) };
+            if self.recent.lock().is_fresh(offset) {
+                return Ok(read);
+            }
+            range.file.note_if_uncached(range.position, range.length.into());
+            if range.file.unchecked.overlaps(range.position..range.position + u64::from(range.length)) {
+                let segment = self.segment_for(read.base_offset).0;
+                if offset < self.local_start_offset() {
+                    return Err(self.out_of_range(offset));
+                }
+                if no_wait::is_on()
+                    && (range.length > MAX_INLINE_BYTES
+                        || !range.file.is_cached(range.position, range.length.into()))
+                {
+                    self.may_block(&segment)?;
+                }
+                let intact_bytes = resources.with_window(|window| {
+                    let mut small = [0; LOOKUP_WINDOW_BYTES];
+                    let window = if window.len() < small.len() { &mut small } else { window };
+                    let used = window.len().min((range.length as usize).max(LOOKUP_WINDOW_BYTES));
+                    self.intact_bytes(&segment, range, read.base_offset, &mut window[..used], resources)
+                })?;
+                read.withheld_bytes += range.length - intact_bytes;
+                range.length = intact_bytes;
+            }
+            Ok(read)
+        })
+    }
+
+    /// How many bytes at the start of `range` may be sent. Its first batch has `base_offset`.
+    fn intact_bytes(
+        &self,
+        segment: &Segment,
+        range: &FileRange,
+        base_offset: i64,
+        window: &mut [u8],
+        resources: &impl CheckResources,
+    ) -> Result<u32, StorageError> {
+        let (file, start, end) = (&range.file, range.position, range.position + u64::from(range.length));
+        let disk = self.shared.handles.disk();
+        let mut scanner = Scanner::new(disk, file, window, start, segment.size_bytes()).checking();
+        let mut loaded = if no_wait::is_on() { end } else { start };
+        let mut load_to = |position: u64| {
+            while loaded < position.min(end) {
+                let rest = FileRange { position: loaded, length: (end - loaded) as u32, ..range.clone() };
+                loaded += resources.load(&rest).max(1);
+            }
+        };
+        let (mut position, mut expected, mut damage) = (start, base_offset, None);
+        while position < end.min(start + MAX_CHECKED_BYTES) && damage.is_none() {
+            load_to(position + 1);
+            let reason = match scanner.next_batch() {
+                Ok(Some(batch)) if batch.end() <= end => {
+                    load_to(batch.end());
+                    let is_suspect = file.unchecked.overlaps(batch.position..batch.end());
+                    match self.fault_of(segment, &mut scanner, &batch, expected, is_suspect)? {
+                        None => {
+                            (position, expected) = (batch.end(), batch.header.next_offset());
+                            continue;
+                        }
+                        Some(reason) => reason,
+                    }
+                }
+                // A client drops the partial batch at the end.
+                Ok(_) => {
+                    file.unchecked.passed(start..position);
+                    return Ok(range.length);
+                }
+                Err(ScanError::Bad { reason, .. }) => reason,
+                Err(ScanError::Io(error)) => return Err(self.io_error("read", segment.base_offset, error)),
+            };
+            // The header's offsets may be what is wrong, so only the expected one is known to be unreadable.
+            let (segment_base_offset, end_offset) = (segment.base_offset, expected + 1);
+            damage =
+                Some(Damage { segment_base_offset, position, first_offset: expected, end_offset, reason });
+        }
+        file.unchecked.passed(start..position);
+        if let Some(damage) = damage {
+            self.record_corruption(damage.clone());
+            if position == start {
+                return Err(StorageError::CorruptBatch {
+                    topic_partition: self.topic_partition.clone(),
+                    offset: base_offset,
+                    path: self.place(segment.base_offset).path(LOG_SUFFIX),
+                    position,
+                    reason: damage.reason,
+                });
+            }
+        }
+        Ok((position - start) as u32)
+    }
+
+    /// What is wrong with a stored batch that should begin at the offset `expected`. The CRC does not cover that offset.
+    pub(super) fn fault_of(
+        &self,
+        segment: &Segment,
+        scanner: &mut Scanner<'_>,
+        batch: &StoredBatch,
+        expected: i64,
+        checks_crc: bool,
+    ) -> Result<Option<String>, StorageError> {
+        let found = batch.header.base_offset;
+        let allows_gap = || {
+            Ok::<_, StorageError>(
+                !self.is_contiguous() || self.may_block(segment).and_then(|()| self.allows_gap(segment))?,
+            )
+        };
+        if batch.is_v2() && found != expected && !allows_gap()? {
+            return Ok(Some(format!("expected offset {expected}, found {found}")));
+        }
+        match if checks_crc { scanner.has_valid_crc(batch) } else { Ok(true) } {
+            Ok(is_valid) => Ok((!is_valid).then(|| "its CRC is wrong".to_owned())),
+            Err(ScanError::Bad { reason, .. }) => Ok(Some(reason)),
+            Err(ScanError::Io(error)) => Err(self.io_error("read", segment.base_offset, error)),
+        }
+    }
+}
