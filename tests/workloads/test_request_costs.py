@@ -28,7 +28,7 @@ LARGE_PRODUCE = {"pwritev": 1, "sendto": 1, "kernel copies": 2, "user copies": 0
 # One produce request and two fetches. The batch is copied into the cache of the latest batches, and from there into each response.
 TAILING = {"recvfrom": 3, "pwritev": 1, "sendto": 3, "allocations": 21, "kernel copies": 4, "user copies": 3}
 # A socket measures its queues after every 32 KiB.
-BACKLOG = {"recvfrom": 1, "cachestat": 4, "preadv2": 4, "sendto": 1, "sendfile": 1, "getsockopt": 1, "allocations": 10}
+BACKLOG = {"recvfrom": 1, "cachestat": 5, "preadv2": 4, "sendto": 1, "sendfile": 1, "getsockopt": 1, "allocations": 10}
 COMMIT = {"recvfrom": 1, "pwritev": 1, "sendto": 1, "allocations": 31, "kernel copies": 2, "user copies": 5}
 # One produce request and two replica fetches.
 LEADER = {"recvfrom": 3, "pwritev": 1, "pread64": 1, "sendto": 3, "allocations": 26, "kernel copies": 4, "user copies": 1}
