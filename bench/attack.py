@@ -4,7 +4,7 @@
     attack.py --start weir [--budget 64MiB]      on a broker of its own; also kafka-4.4.0, kafka-3.9.2
     attack.py --start kafka-4.4.0-tuned          on a Kafka that is tuned for memory, with a new JVM for each attack
     attack.py --bootstrap HOST:PORT --pid PID    on one that runs
-    --only NAME      burst, burst-held, held-few, prefix, slow, idle, questions, greedy, hostile, large-batch (may be given several times)
+    --only NAME      burst, burst-held, held-few, prefix, slow, idle, questions, greedy, hostile, aborts, large-batch (may be given several times)
     --short          smaller and shorter variants, for every check
     --check          one process through all attacks, and weir's contract: peak and sockets each within the budget, no errors, answers as they must be; exit code 1 if not
     --cgroup DIR     run the broker of --start in this cgroup
@@ -285,6 +285,27 @@ def hostile(bootstrap, short, seed):
     return seen, f"{seen['frames']} frames, {seen['answers']} answers, {seen['closed_by_the_broker']} closed", wrong
 
 
+def aborts(bootstrap, short):
+    from many_aborts import TOPIC, abort, read_committed, repeat_last
+    count, stored, readers = (500, 600_000, 20) if short else (5000, 4_000_000, 100)
+    measure.make_topic(bootstrap, TOPIC, 1, retention_ms=-1)
+    with attack_window():
+        abort(bootstrap, count)
+        listed = read_committed(bootstrap, readers)
+
+    def recover(result, broker):
+        if broker:
+            broker.kill()
+            repeat_last(next(broker.dir.rglob(f"{TOPIC}-0")).parent, stored)
+            broker.launch()
+            with Peak(broker.pid) as peak:
+                wait_until(lambda: measure.brokers.is_ready(bootstrap), "the restart", 300)
+                result["seen"] += f"; after kill -9 with {stored} more, {read_committed(bootstrap, readers)} listed"
+            result["peak"] = max(result["peak"], peak.peak)
+        measure.drop_topic(bootstrap, TOPIC)
+    return {"aborts": count}, f"{count} aborts, {listed} listed to {readers} readers", [] if listed else ["no abort was listed"], recover
+
+
 def attacks(bootstrap, short, seed, hold_ms):
     senders = 16 if short else 80
     return {
@@ -297,7 +318,8 @@ def attacks(bootstrap, short, seed, hold_ms):
         "questions": ("everything asked for, no answer read", lambda: questions(bootstrap, short)),
         "greedy": ("members of 1 MiB, commits of 4 KiB a partition, topics with long configs", lambda: greedy(bootstrap, short)),
         "hostile": ("hostile frames of every API", lambda: hostile(bootstrap, short, seed)),
-        # Last, because it restarts the broker.
+        # Last, because they restart the broker.
+        "aborts": ("aborted transactions in one segment, read_committed readers, and kill -9", lambda: aborts(bootstrap, short)),
         "large-batch": (f"{senders} connections, one batch of 79 MiB each, at once", lambda: large_batch(bootstrap, senders)),
     }
 
@@ -428,7 +450,7 @@ def main():
         names = [n for n in todo if not options.only or n in options.only]
         for name in names:
             what, attack = todo[name]
-            r = run(name, what, attack, options.bootstrap, options.pid, budget, base, broker)
+            r = run(name, what, attack, options.bootstrap, broker.pid if broker else options.pid, budget, base, broker)
             results.append(r)
             good = r["well_behaved"]
             print(f"{'ok    ' if not r['wrong'] else 'FAILED' if options.check else 'hurt  '} {name}: peak {mib(r['peak'])} MiB, sockets {mib(r['socket_peak'])} MiB; {r['seen']}; "
