@@ -28,7 +28,7 @@ case ${1-} in
 esac
 if [ "${1-}" = server ]; then
   shift
-  # With a file, the default is Kafka's, which is all interfaces.
+  # With a file, the default in an image is Kafka's, which is all interfaces.
   if ! names_file "$@"; then
     [ ! -x "$kafka_run" ] || exec "$kafka_run" "$@"
     exec weir image server -- "$@"

@@ -66,6 +66,8 @@ choose_arguments() {
   # Kafka reads no property from the environment, and the operator would roll a broker that differs from its file.
   arguments=(--ignore-environment --default-budget "$heap_bytes" --override "http.listener=$http_host:9404"
     --override http.state.listener=:8443)
+  # Strimzi's dashboards need the topic labels, which Kafka's exporter gives to everyone too.
+  [ -n "$(property http.show.names)" ] || arguments+=(--override http.show.names=metrics)
   if [[ $(property process.roles) = *controller* ]]; then
     # Even the only node of a cluster needs Kafka's controller, because the operator connects to it.
     arguments+=(--override kafka.controller.enable=true)

@@ -31,5 +31,5 @@ def test_policies_apply_through_a_combined_node_and_through_a_broker(test, versi
             equal([client.create_topic(f"{name}-{node.id}") for name in ("bad", "good")], [POLICY_VIOLATION, 0], "CreateTopics")
             equal(client.alter(topic, {"retention.ms": -1}), (POLICY_VIOLATION, "retention must be limited"), "a refused config")
             equal(client.alter(topic, {"retention.ms": 1000})[0], 0, "an allowed config")
-            check("NOT enforced" not in node.log.read_text(), f"{node} warns of a policy that is enforced")
+            check("cannot enforce" not in node.log.read_text(), f"{node} warns of a policy that is enforced")
         test.prove("the controller refuses a topic and a config, and its message reaches the client")

@@ -218,7 +218,7 @@ def test_topics_and_groups_resolve_no_references(test):
 
 def test_what_would_be_ignored_is_refused(test):
     listeners = Listeners(test.scratch, SSL="SSL", SASL="SASL_PLAINTEXT")
-    server = Weir(test, overrides=listeners.properties(), ports=listeners.ports)
+    server = Weir(test, overrides=listeners.properties() | PROVIDER, ports=listeners.ports)
     client = server.wire()
     refused = {name: "x" for name, row in TABLES[BROKER].items() if row.needs_restart or name.startswith("sasl.")}
     refused |= {f"listener.name.ssl.{name}": value for name, value in REFUSED_BY_TLS.items()}

@@ -82,7 +82,7 @@ def test_a_stored_reference_that_fails_blocks_a_tls_listener(test):
 
 def test_a_stored_retention_that_cannot_be_resolved_refuses_startup(test):
     name, secrets = "log.retention.ms", test.scratch / "secrets"
-    server = Weir(test)
+    server = Weir(test, overrides=PROVIDER)
     accept(server.wire(), BROKER, "", PROVIDER | references(secrets, {name: -1, "num.io.threads": 8}))
     server.stop()
     for file in list(secrets.iterdir()):
@@ -100,8 +100,7 @@ def test_what_a_request_may_read(test):
     inside, outside = (references(it, {PREFIX: CANARY}) for it in (allowed, test.scratch / "other"))
     (allowed / "link").symlink_to(test.scratch / "other" / PREFIX)
     os.mkfifo(allowed / "pipe")
-    options = f"KAFKA_OPTS=-Dorg.apache.kafka.automatic.config.providers={DIRECTORY_PROVIDER},{package}.EnvVarConfigProvider"
-    server = Weir(test, prefix=["env", options, f"HIDDEN={CANARY}"], overrides=PROVIDER | {
+    server = Weir(test, prefix=["env", f"HIDDEN={CANARY}"], overrides=PROVIDER | {
         "config.providers": "dir,env,file", "config.providers.dir.param.allowed.paths": allowed,
         "config.providers.env.class": f"{package}.EnvVarConfigProvider", "config.providers.env.param.allowlist.pattern": "KAFKA_.*",
         "config.providers.file.class": f"{package}.FileConfigProvider"})
@@ -113,9 +112,9 @@ def test_what_a_request_may_read(test):
         ({PREFIX: f"${{dir:{allowed}:pipe}}"}, "not a regular file"),
         ({PREFIX: "${env:HIDDEN}"}, "allowlist.pattern"),
         ({PREFIX: f"${{file:{allowed}/{PREFIX}:key}}"}, "has no property"),
-        ({"config.providers.file.param.allowed.paths": "/"}, "automatic.config.providers"),
-        ({"config.providers.file.class": f"{package}.FileConfigProvider"}, "automatic.config.providers"),
-        ({"config.providers": "own", "config.providers.own.class": f"{package}.FileConfigProvider"}, "automatic.config.providers"),
+        ({"config.providers.dir.param.allowed.paths": "/"}, "Cannot declare"),
+        ({"config.providers.dir.class": f"{package}.FileConfigProvider"}, "Cannot declare"),
+        ({"config.providers": "own", "config.providers.own.class": f"{package}.FileConfigProvider"}, "Cannot declare"),
         (PROVIDER | {"log.retention.ms": inside[PREFIX]}, "not a number"),
         (PROVIDER | {"cordoned.log.dirs": inside[PREFIX]}, "Missing entries : ${dir:"),
     ]:
@@ -126,13 +125,13 @@ def test_what_a_request_may_read(test):
     described = [describe(client, BROKER, name) for name in ("", 1)]
     equal([it[PREFIX]["value"] for it in described], [inside[PREFIX]] * 2, "the described values")
     check_secrecy(server, described)
-    test.prove("allowed.paths, allowlist.pattern and Kafka's list of classes hold for requests; only references are stored and shown")
+    test.prove("allowed.paths and allowlist.pattern hold for requests, which cannot declare a provider; only references are stored and shown")
 
 
 @pytest.mark.external
 def test_no_config_shows_what_a_provider_gave(test):
     listeners = Listeners(test.scratch, SSL="SSL")
-    server = Weir(test, overrides=listeners.properties(), ports=listeners.ports)
+    server = Weir(test, overrides=listeners.properties() | PROVIDER, ports=listeners.ports)
     client, said = server.wire(), []
     names = [f"listener.name.ssl.{name}" if name.startswith("ssl.") else name for name in [*table("broker"), "ssl.crl.location"]]
     # Two forms, because a message may repeat a part of a value, or escape it.

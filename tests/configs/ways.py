@@ -60,7 +60,7 @@ def references(directory, configs):
 
 def start_with(test, start, way, configs):
     """A server that got the broker configs `configs` in this way. `start` takes further properties and returns a server."""
-    server = start(configs if way == FILE else {})
+    server = start({FILE: configs, REFERENCE: PROVIDER}.get(way, {}))
     if way != FILE:
         sent = PROVIDER | references(test.scratch / test.name("values"), configs) if way == REFERENCE else configs
         accept(server.wire(), BROKER, 1, sent)

@@ -227,29 +227,18 @@ def test_a_member_follows_the_metadata_while_its_provider_hangs(test):
 
 @pytest.mark.root
 @pytest.mark.seconds(8)
-def test_a_provider_that_a_dynamic_config_declares_is_in_the_plan(test):
-    vault = Vault(test)
+def test_a_provider_of_the_file_is_in_the_plan(test):
     with memory_group(600 * MIB) as group:
-        server = Weir(test, budget=None, prefix=group.prefix, overrides={"kafka.libs": jvm.libs("4.4.0")})
-        file = server.dir / "server.properties"
-
-        def planned():
-            memory = page(server, "/memory")
-            return memory["limit"] / MIB, memory["container"]["planned"] / MIB
-        equal(planned(), (256, 512), "the budget and the plan without a provider")
-        accept(server.wire(), BROKER, 1, vault.declared)
-        equal((planned(), plan([], file)[:2]), ((256, 800),) * 2, "the plan of the server and of weir plan")
+        server = Weir(test, budget=None, prefix=group.prefix, overrides=Vault(test).properties)
+        file, memory = server.dir / "server.properties", page(server, "/memory")
+        planned = memory["limit"] / MIB, memory["container"]["planned"] / MIB
+        equal((planned, plan(group.prefix, file)[:2]), ((156, 600),) * 2, "the plan of the server and of weir plan")
         budget = json.loads(run(test, "plan", "--takeover", file, "--format", "json").stdout)["budget"]
         equal(budget["container_bytes"], 2 * budget["recommended_bytes"] + 288 * MIB, "the limit that the takeover check recommends")
-        server.said_soon("WARN", "288 MiB for the JVM of the config providers")
-        restart(server)
-        equal((planned(), plan(group.prefix, file)[:2]), ((156, 600),) * 2, "the plans after a restart")
-        accept(server.wire(), BROKER, 1, dict.fromkeys(vault.declared))
-        equal((planned(), server.stop()), ((156, 312), 0), "the plan once the provider is deleted, and the exit code")
-    test.prove("the provider's JVM counts as soon as it is declared, and the next startup lowers the default budget for it")
+        equal(server.stop(), 0, "the exit code")
+    test.prove("the provider's JVM counts, and startup lowers the default budget for it")
 
 
-@pytest.mark.seconds(8)
 def test_only_a_class_that_cannot_be_used_prevents_a_restart(test):
     vault = Vault(test)
     server = Weir(test, overrides=vault.properties)
@@ -294,15 +283,14 @@ def test_the_sizes_of_a_child_do_not_depend_on_the_memory_that_it_sees(test):
     test.prove("a child that does not see its cgroup's limit has the same heap, collector and other flags")
 
 
-def test_a_request_may_name_only_an_allowed_class(test):
+def test_a_request_cannot_declare_a_class(test):
     vault = Vault(test)
-    os.environ["KAFKA_OPTS"] = f"-Dorg.apache.kafka.automatic.config.providers={DIRECTORY_PROVIDER}"
     server = Weir(test, overrides={"kafka.libs": jvm.libs("4.4.0"), **PROVIDER})
     error, message = alter(server.wire(), BROKER, 1, vault.declared | {RETENTION: REFERENCE})
-    check(error == INVALID_REQUEST and "automatic.config.providers" in message, error, message)
+    check(error == INVALID_REQUEST and "Cannot declare" in message, error, message)
     equal((vault.take_calls(), server.said("JVM has finished")), ([], False), "the calls, and whether a JVM ran")
     equal(json.loads(run(test, "plan", server.dir / "server.properties", "--format", "json").stdout)["children"], [], "the children in the plan")
-    test.prove("Kafka's list of classes is checked before a JVM starts, and built-in providers need none")
+    test.prove("the request is refused before a JVM starts, and built-in providers need none")
 
 
 @pytest.mark.full

@@ -49,7 +49,7 @@ def test_values_and_units(test):
         ("log.dirs=/a,~/b", 0, "taken literally"),
         ("metadata.log.dir=$HOME/k", 0, "taken literally"),
         ("log.dirs=${env:DATA}/k", 0, "taken literally"),
-        ("create.topic.policy.class.name=com.example.Rules", 0, "NOT enforced"),
+        ("create.topic.policy.class.name=com.example.Rules", 1, "cannot enforce it"),
     ]:
         contains(run(test, "plan", "--override", setting, code=code).stderr, advice)
     (test.scratch / "server.properties").write_text("num.io.threads=8\nnum.partitions=1\nlog.retention.days=30\n")

@@ -153,7 +153,7 @@ def test_kerberos(test, weir_jar, classes):
 @pytest.mark.alone
 def test_tokens_are_renewed_while_the_application_is_busy(test, weir_jar, classes):
     server = {"listener.name.sasl.oauthbearer.sasl.jaas.config": logins.jaas("OAUTHBEARER", unsecuredLoginStringClaim_sub="broker"),
-              "connections.max.reauth.ms": 3000}
+              "connections.max.reauth.ms": 3000, **logins.UNSECURED_SASL}
     arguments = secured(test, server, "OAUTHBEARER")
     test.driver(*java(*activated("agent", weir_jar, classes, "4.4.0")), "produce,busyWithTokens", *arguments, "buffer.memory=16777216",
                 "sasl.login.callback.handler.class=Checks$Tokens", "sasl.login.refresh.window.factor=0.5", timeout=500)

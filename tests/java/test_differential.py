@@ -73,7 +73,7 @@ def test_polls_are_as_large_as_the_stock_ones(test, weir_jar):
 
 def test_each_authentication_asks_the_client_callback_handler(test, weir_jar):
     setup = logins.Secured(test)
-    server = setup.weir({"listener.name.sasl.sasl.enabled.mechanisms": "OAUTHBEARER",
+    server = setup.weir({"listener.name.sasl.sasl.enabled.mechanisms": "OAUTHBEARER", **logins.UNSECURED_SASL,
                          "listener.name.sasl.oauthbearer.sasl.jaas.config": logins.jaas("OAUTHBEARER", unsecuredLoginStringClaim_sub="broker")})
     topic = topic_of(test, server)
     stock, weir = (outcomes(test, jar, "4.4.0", "Logins", setup.address, topic) for jar in (None, weir_jar))

@@ -242,7 +242,7 @@ def test_names_depend_on_the_listener_the_host_header_and_http_show_names(test):
         client.socket.sendall(frame(b"slow", "secret-topic", wire.batch([bytes(300 * KIB)]))[:KIB])
         leases = wait_until(lambda server=server: [it for budget in load(server, "/memory")["budgets"] for it in budget["oldest"] if it["what"] == "produce"],
                             "the lease of a slow request")
-        equal(leases[0]["peer"] is None, setting == "never", "the peer in /memory is hidden")
+        equal(leases[0]["peer"] is None, {} not in shown, "the peer in /memory is hidden")
         equal({get(server, path, method="POST")[0] for path in ("/", *LISTS)}, {405}, "status of POST")
         equal([get(server, path)[0] for path in ("/status/history?range=1y", "/status/other")], [400, 404], "status of invalid requests")
         check("default-src 'none'" in get(server, "/")[1]["Content-Security-Policy"], "the page has no policy")
@@ -334,3 +334,15 @@ def test_lag_of_partitions_led_elsewhere_is_unknown(test):
         visit(page, other)
         check(rows(page, "lag") == [] and "Only groups that this broker coordinates" in text(page, "#lag-note"), text(page, "#lag-note"))
         test.prove("the coordinator gives a lower bound or no figure, and the other broker says why it lists no group")
+
+
+def test_with_an_authorizer_the_other_routes_hide_names_too(test):
+    proxied = {"X-Forwarded-For": "192.0.2.1"}
+    authorizer = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:ANONYMOUS"}
+    for number, (overrides, in_metrics) in enumerate([({}, True), (authorizer, False), (authorizer | {"http.show.names": "metrics"}, True)]):
+        server = Weir(test, f"server-{number}", overrides=overrides)
+        budgeted.create(server.wire(), "secret-topic")
+        equal(["secret-topic" in get(server, "/metrics", it)[2] for it in ({}, proxied)], [True, in_metrics], f"names in /metrics with {overrides}")
+        check("secret-topic" not in str(load(server, "/status/topics", proxied)), "the status page shows a name")
+        server.kill()
+    test.prove("with an authorizer, only local requests get topic labels, unless http.show.names=metrics")

@@ -156,17 +156,20 @@ def test_plugins_and_unenforced_acls_are_not_silent(test):
     manage(test, server, "acl --add --deny-principal User:* --topic t")
     equal(health(server)["warnings"], [], "warnings with an authorizer")
     server.stop()
-    open_server = Weir(test, "open", data=server.data, overrides={"create.topic.policy.class.name": "com.example.Rules"})
-    check(open_server.said("WARN", "1 stored ACLs are NOT enforced") and open_server.said("WARN", "create.topic.policy.class.name"))
+    open_server = Weir(test, "open", data=server.data, overrides={"authorizer.class.name": ""})
+    check(open_server.said("WARN", "1 stored ACLs are NOT enforced"))
     page = health(open_server)
     check(page["status"] == "ok" and "NOT enforced" in page["warnings"][0], page)
     open_server.stop()
     file = open_server.command[-1]
-    check("create.topic.policy.class.name" in run(test, "plan", file, ok=False)[2])
-    for name in ("authorizer.class.name", "client.quota.callback.class"):
+    lines = (open_server.dir / "server.properties").read_text().splitlines(keepends=True)
+    (open_server.dir / "server.properties").write_text("".join(it for it in lines if not it.startswith("authorizer.")))
+    for said in (open_server.start_fails(), " ".join(run(test, "plan", "--takeover", file, ok=False)[1].split())):
+        check("1 stored ACLs would not be enforced" in said and "`authorizer.class.name=`" in said, said)
+    for name in ("authorizer.class.name", "client.quota.callback.class", "create.topic.policy.class.name", "authoriser.class.name"):
         code, _, said = run(test, "server", file, "--override", f"{name}=com.example.Plugin", ok=False)
         check(code == 1 and name in said, code, said)
-    test.prove("plugins refuse startup; a policy and unenforced ACLs are warned of")
+    test.prove("plug-ins, a policy, a misspelled authorizer and stored ACLs without one refuse startup, unless the property is empty")
 
 
 @pytest.mark.seconds(30)

@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from weirtest import brokers, frames
+from weirtest import brokers, frames, logins
 from weirtest.kit import check, equal, wait_until
 from weirtest.logins import BINARY, CANARY, MODULES, PACKAGE, PASSWORD, SCRAM, Connection, Secured, check_no_secret, jaas, weir, write_properties
 from weirtest.weir import Weir
@@ -126,15 +126,42 @@ def test_users_survive_a_swap_with_kafka(test, version):
     test.prove(f"users pass from kafka-storage to weir, to Kafka {version} and back; both give the same errors")
 
 
+def test_the_connections_of_a_deleted_user_end(test):
+    secured = Secured(test)
+    admin = ["-b", secured.weir().bootstrap]
+    weir("user", "create", "bob", *admin, stdin=PASSWORD)
+
+    def log_in(mechanism, user):
+        client = Connection(secured.address)
+        equal(client.login(mechanism, user)["error"], 0, "the login")
+        return client
+    first, second, plain, other, halfway = *(log_in(it, "alice") for it in (*SCRAM, "PLAIN")), log_in(SCRAM[0], "bob"), Connection(secured.address)
+    halfway.call("SaslHandshakeV1", mechanism=SCRAM[0])
+    challenge = halfway.call("SaslAuthenticateV1", bytes="n,,n=alice,r=nonce")["bytes"]
+    for user in "alice", "bob":
+        weir("user", "alter", user, *admin, stdin="another password")
+    weir("user", "delete", "alice", "--mechanism", SCRAM[0], *admin)
+    check(first.is_closed(), "the connection with the deleted credential got a byte")
+    equal(halfway.call("SaslAuthenticateV1", bytes=logins.scram_final(SCRAM[0], "alice", PASSWORD, challenge))["error"], 58, "a login in progress")
+    equal([it.has_ended() for it in (second, plain, other)], [False] * 3, "the ends of the other connections")
+    test.prove("a deleted credential ends its connections and its logins in progress; a changed password ends none")
+
+
 @pytest.mark.seconds(1)
 def test_jaas_files_and_unsecured_tokens(test):
     secured = Secured(test)
     file = test.scratch / "jaas.conf"
     file.write_text(f"KafkaServer {{ {jaas('PLAIN', user_general=PASSWORD)} }};\n// The listener's own section wins.\nsasl.KafkaServer {{\n"
                     f"  {jaas('PLAIN', username='broker', password=PASSWORD, user_alice=PASSWORD)}\n  {jaas('OAUTHBEARER')}\n}};\n"
-                    f"KafkaClient {{ {jaas('OAUTHBEARER', unsecuredLoginStringClaim_sub='alice')} }};\n")
+                    f"KafkaClient {{ {jaas('OAUTHBEARER', unsecuredLoginStringClaim_sub='alice')} }};\n"
+                    'Client { com.sun.security.auth.module.Krb5LoginModule required keyTab="${user.home}/zk.keytab"; };\n')
     del secured.properties["listener.name.sasl.plain.sasl.jaas.config"]
     secured.properties["listener.name.sasl.sasl.enabled.mechanisms"] += ",OAUTHBEARER"
+    refused = write_properties(test.scratch / "refused.properties", secured.properties | {
+        "sasl.jaas.config.file": file, "log.dirs": test.scratch / "unused", "controller.listener.names": "CONTROLLER", "http.listener": ""})
+    [line] = (f"`{name}={value}`" for name, value in logins.UNSECURED_SASL.items())
+    check(line in weir("server", refused, code=1), "the refusal of unsigned tokens does not name the line that allows them")
+    secured.properties |= logins.UNSECURED_SASL
     options = {"KAFKA_OPTS": f"-Xmx1g -Djava.security.auth.login.config={file}"}
     for how in ({"overrides": {"sasl.jaas.config.file": file}}, {"prefix": ["env", f"KAFKA_OPTS={options['KAFKA_OPTS']}"]}):
         server = secured.weir(**how)
@@ -145,7 +172,7 @@ def test_jaas_files_and_unsecured_tokens(test):
         check(error and "restart" in message and CANARY not in message, error, message)
         check_no_secret(server)
         server.stop()
-    test.prove("the JAAS file is found by its property and by KAFKA_OPTS; unsecured tokens get a warning; a dynamic change is refused")
+    test.prove("the JAAS file is found by its property and by KAFKA_OPTS; an unused section may have ${...}; unsecured tokens need their handler; a dynamic change is refused")
 
 
 @pytest.mark.seconds(1)

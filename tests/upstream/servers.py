@@ -43,7 +43,7 @@ def secured(config, test, properties=None):
     listeners = Listeners(test.scratch, SSL="SSL", SASL="SASL_PLAINTEXT")
     own = listeners.properties(SASL={
         "sasl.enabled.mechanisms": ",".join(MECHANISMS), **{f"{it.lower()}.sasl.jaas.config": logins.jaas(it) for it in logins.SCRAM},
-        "oauthbearer.sasl.jaas.config": logins.jaas("OAUTHBEARER", unsecuredLoginStringClaim_sub="broker")})
+        "oauthbearer.sasl.jaas.config": logins.jaas("OAUTHBEARER", unsecuredLoginStringClaim_sub="broker"), **logins.UNSECURED})
     keys = [f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={url}" for url in [(properties or {}).get("sasl.oauthbearer.jwks.endpoint.url")] if url]
     with target.serving(config, test.scratch, own | (properties or {}), ports=listeners.ports, java_options=keys) as address:
         logins.weir("user", "create", USER, "-b", address, stdin=SECRET)

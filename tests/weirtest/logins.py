@@ -26,6 +26,10 @@ MECHANISMS = ("PLAIN", *SCRAM, "OAUTHBEARER", "GSSAPI")
 PACKAGE = "org.apache.kafka.common.security."
 MODULES = {"PLAIN": PACKAGE + "plain.PlainLoginModule", **dict.fromkeys(SCRAM, PACKAGE + "scram.ScramLoginModule"),
            "OAUTHBEARER": PACKAGE + "oauthbearer.OAuthBearerLoginModule", "GSSAPI": "com.sun.security.auth.module.Krb5LoginModule"}
+# The property with which a listener accepts unsigned tokens, without that listener's prefix.
+UNSECURED = {"oauthbearer.sasl.server.callback.handler.class":
+             PACKAGE + "oauthbearer.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler"}
+UNSECURED_SASL = {f"listener.name.sasl.{name}": value for name, value in UNSECURED.items()}
 BINARY = brokers.BINARY
 DRIVERS = brokers.INTEROP / "sasl"
 METRIC = "kafka_server_socket_server_metrics_"

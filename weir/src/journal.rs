@@ -23,7 +23,7 @@ impl StandardError {
 
     /// A writer for one message of this level.
     pub(crate) fn at(self, level: Level) -> Message {
-        Message { level, is_journal: self.is_journal, is_from_child: false }
+        Message { level, is_journal: self.is_journal, is_from_child: false, is_one_line: false }
     }
 }
 
@@ -35,7 +35,11 @@ impl MakeWriter<'_> for StandardError {
     }
 
     fn make_writer_for(&self, event: &Metadata<'_>) -> Message {
-        Message { is_from_child: event.target() == "weir_jvm::output", ..self.at(*event.level()) }
+        Message {
+            is_from_child: event.target() == "weir_jvm::output",
+            is_one_line: true,
+            ..self.at(*event.level())
+        }
     }
 }
 
@@ -46,12 +50,43 @@ pub(crate) struct Message {
     is_journal: bool,
     /// Whether the message is a line of a child JVM. weir logs those as warnings, and they begin with their own level.
     is_from_child: bool,
+    /// Whether the message is an event of the log, which may quote a client.
+    is_one_line: bool,
+}
+
+/// Escapes whatever a reader of the log could take for the end of a line, except at the end of `event`. The escapes are JSON's.
+/// The formatter's colours need ESC, and it escapes that character in messages itself.
+fn on_one_line(event: &str) -> String {
+    let text = event.strip_suffix('\n').unwrap_or(event);
+    let mut line = String::with_capacity(event.len());
+    for c in text.chars() {
+        match c {
+            '\n' => line.push_str("\\n"),
+            '\t' | '\x1b' => line.push(c),
+            _ if c.is_control() || matches!(c, '\u{2028}' | '\u{2029}') => {
+                line.push_str(&format!("\\u{:04x}", u32::from(c)))
+            }
+            _ => line.push(c),
+        }
+    }
+    line + &event[text.len()..]
 }
 
 impl Write for Message {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let escaped = self.is_one_line.then(|| on_one_line(&String::from_utf8_lossy(bytes)));
+        self.write_lines(escaped.as_ref().map_or(bytes, String::as_bytes)).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stderr().flush()
+    }
+}
+
+impl Message {
+    fn write_lines(&self, bytes: &[u8]) -> io::Result<()> {
         if !self.is_journal {
-            return io::stderr().write_all(bytes).map(|()| bytes.len());
+            return io::stderr().write_all(bytes);
         }
         let prefix = match self.level {
             Level::ERROR => b"<3>",
@@ -66,11 +101,7 @@ impl Write for Message {
             prefixed.extend_from_slice(prefix);
             prefixed.extend_from_slice(line);
         }
-        io::stderr().write_all(&prefixed).map(|()| bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        io::stderr().flush()
+        io::stderr().write_all(&prefixed)
     }
 }
 
@@ -80,4 +111,17 @@ fn is_error_of_child(line: &str) -> bool {
     let starts = ["ERROR ", "FATAL ", "Exception in thread "];
     line.split_once(before_message)
         .is_some_and(|(_, message)| starts.iter().any(|it| message.starts_with(it)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_text_of_an_event_begins_a_line() {
+        assert_eq!(
+            on_one_line("a\nb\r\0\x0c\u{85}\u{2028}\té\n"),
+            "a\\nb\\u000d\\u0000\\u000c\\u0085\\u2028\té\n"
+        );
+    }
 }

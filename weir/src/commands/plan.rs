@@ -219,17 +219,15 @@ fn plan_at_startup(
     use weir_metadata::properties::NoteLevel;
 
     let weir_broker::BudgetFit { config, note, .. } = weir_broker::fit_budget(config, container_limit, 0)?;
-    let with_children = |plan: Result<weir_broker::plan::Layout, weir_budget::PlanError>| {
-        let mut layout = plan.map_err(|error| error.to_string())?;
-        layout.children = weir_broker::stored_children(&config);
-        Ok(layout)
-    };
     if container_limit.is_some() {
         let refusal = note.filter(|it| it.level == NoteLevel::Warning);
-        return refusal.map_or_else(|| with_children(weir_broker::plan_of(&config)), |it| Err(it.text));
+        return refusal.map_or_else(
+            || weir_broker::plan_of(&config).map_err(|error| error.to_string()),
+            |it| Err(it.text),
+        );
     }
     super::warn_of(&note);
-    let layout = with_children(weir_broker::startup_plan(&config))?;
+    let layout = weir_broker::startup_plan(&config).map_err(|error| error.to_string())?;
     let raised = (layout.plan.limit > config.memory_budget_bytes())
         .then(|| "memory.budget.bytes: a dynamic config has raised this node's budget".to_owned());
     for warning in raised.into_iter().chain(weir_broker::check_memory_limit(&layout)) {

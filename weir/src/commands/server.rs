@@ -43,6 +43,7 @@ pub(crate) struct Arguments {
 
 /// Runs the server until it is told to stop.
 pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, String> {
+    weir_broker::restrict_umask();
     let hang_up = HangUp::install().map_err(|error| format!("cannot install signal handlers: {error}"))?;
     let logger = arguments.log.start()?;
     let notifier = Notifier::from_environment();

@@ -8,6 +8,7 @@ use weir_metadata::properties::BrokerConfig;
 /// The configuration that `weir server FILE` would have. Its warnings precede the prompt for a password.
 #[cfg(feature = "broker")]
 pub(super) fn load(file: &Path) -> Result<BrokerConfig, String> {
+    weir_broker::restrict_umask();
     let (loaded, environment) = crate::properties::PropertyArguments::of(file).load()?;
     super::warn_of(&environment);
     super::warn_of(weir_broker::ownership_warnings(&loaded.config));

@@ -11,7 +11,7 @@ use weir_metadata::properties::{
 };
 
 use super::environment::{self, Variable};
-use super::{Failure, PropertyArguments, stored, volumes};
+use super::{Failure, PropertyArguments, file_defaults, stored, volumes};
 use crate::providers::{FileResolver, Providers};
 
 impl PropertyArguments {
@@ -99,20 +99,17 @@ impl PropertyArguments {
     fn other_log_dirs(&self, explicit: &PropertySet, applied: &[Variable]) -> Vec<(String, String)> {
         let mut dirs = environment::log_dirs(self.variables());
         if applied.iter().any(Variable::sets_log_dirs) {
-            dirs.push((self.default_log_dir(), "the default log directory".to_owned()));
+            let defaults = [self.default_log_dir(), file_defaults::own_log_dir()];
+            dirs.extend(defaults.map(|dir| (dir, "the default log directory".to_owned())));
         } else if !applied.is_empty() && environment::written_as(explicit, keys::LOG_DIRS.name).is_none() {
             dirs.extend(stored::IMAGE_DIRS.map(|dir| (dir.to_owned(), "a Kafka image's default".to_owned())));
         }
         dirs
     }
 
-    /// The data directory that is used if `log.dirs` is not set.
+    /// The data directory that the first release used if `log.dirs` was not set.
     fn default_log_dir(&self) -> String {
-        match self.file() {
-            Some(_) => environment::row(keys::LOG_DIR.name).and_then(|row| row.default).map(str::to_owned),
-            None => PropertySet::embedded().get(keys::LOG_DIRS.name).map(|setting| setting.value.clone()),
-        }
-        .unwrap_or_default()
+        self.file().map_or_else(file_defaults::own_log_dir, |_| file_defaults::kafkas_log_dir().to_owned())
     }
 
     fn validate(
@@ -122,8 +119,12 @@ impl PropertyArguments {
         resolver: &RefCell<FileResolver>,
     ) -> Result<Loaded, Failure> {
         let mut properties = merged(explicit, variables);
-        if self.file().is_none() {
-            add_embedded(&mut properties);
+        let mut of_defaults = Vec::new();
+        match self.file() {
+            Some(_) => {
+                of_defaults = file_defaults::add(&mut properties).map_err(Failure::misconfiguration)?
+            }
+            None => add_embedded(&mut properties),
         }
         let quoted: Vec<String> = (properties.iter().filter(|(_, setting)| is_quoted(setting.value.trim())))
             .map(|(name, _)| name.to_owned())
@@ -153,6 +154,7 @@ impl PropertyArguments {
             .map_err(|errors| Failure::misconfiguration(with_sources(properties.hide(&errors))))?;
         loaded.config = loaded.config.with_providers(Arc::new(Providers::new(properties.clone())));
         loaded.notes.iter_mut().for_each(|note| note.text = properties.hide(&note.text));
+        loaded.notes.append(&mut of_defaults);
         Ok(loaded)
     }
 }

@@ -3,6 +3,8 @@
 #[cfg(feature = "broker")]
 pub(crate) mod environment;
 #[cfg(feature = "broker")]
+mod file_defaults;
+#[cfg(feature = "broker")]
 pub(crate) mod image;
 #[cfg(feature = "broker")]
 mod load;

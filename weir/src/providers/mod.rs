@@ -19,10 +19,6 @@ use self::built_in::Provider;
 pub(crate) use self::built_in::escaped;
 use crate::properties::Failure;
 
-/// The name of Kafka's system property that lists the config provider classes that dynamic configs may declare or configure.
-/// If it is not set, all classes are allowed.
-const ALLOWLIST: &str = "org.apache.kafka.automatic.config.providers";
-
 /// Opens the config providers of a server or a client.
 pub(crate) struct Providers {
     /// The properties of the file, which have the settings of the JVM.
@@ -152,16 +148,5 @@ impl ConfigProviders for Providers {
 
     fn needs_jvm(&self, class: &str) -> bool {
         !built_in::has(class)
-    }
-
-    fn check_dynamic_class(&self, class: &str) -> Result<(), String> {
-        if let Some(allowed) = weir_net::jvm_property(ALLOWLIST)
-            && !list(&allowed).any(|it| it == class)
-        {
-            return Err(format!(
-                "{class:?} is not allowed in dynamic configs; add it to the system property {ALLOWLIST}"
-            ));
-        }
-        Ok(())
     }
 }

@@ -154,9 +154,9 @@ impl<'a> Gate<'a> {
                     self.respond(header, Some(challenge), 0).await?;
                     continue;
                 }
-                Ok(Step::Done(identity, last)) => self
-                    .admit(verifier, &identity, exchange.token_owner.take())
-                    .map(|lifetime_ms| (lifetime_ms, last)),
+                Ok(Step::Done(identity, last)) => {
+                    self.admit(verifier, &identity, &mut exchange).map(|lifetime_ms| (lifetime_ms, last))
+                }
                 Err(refusal) => Err(refusal),
             };
             let (lifetime_ms, last) = match admitted {
@@ -263,14 +263,24 @@ impl<'a> Gate<'a> {
         &self,
         verifier: &Verifier,
         identity: &Identity,
-        token_owner: Option<Principal>,
+        exchange: &mut Exchange,
     ) -> Result<Option<i64>, Refusal> {
         let refuse = |reason: String| Refusal::of(&identity.name, reason);
         if identity.name.len() > MAX_NAME_BYTES {
             return Err(refuse(format!("the user name is longer than {MAX_NAME_BYTES} bytes")));
         }
-        let (state, principal) =
-            (&self.receiver.state, token_owner.unwrap_or_else(|| Principal::user(&identity.name)));
+        let stored = exchange.stored.take();
+        self.broker
+            .network
+            .registry
+            .set_credential(self.receiver.state.id, stored.as_ref().map(|it| it.id()));
+        if stored.is_some_and(|it| !it.is_in(&self.broker.image())) {
+            return Err(refuse("the credential was deleted during the login".to_owned()));
+        }
+        let (state, principal) = (
+            &self.receiver.state,
+            exchange.token_owner.take().unwrap_or_else(|| Principal::user(&identity.name)),
+        );
         match self.renewal {
             None => self
                 .broker

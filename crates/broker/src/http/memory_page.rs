@@ -11,7 +11,7 @@
 //! - `plan`: `sum` and `terms` of `name`, `bytes`, `reason`, `property`
 //! - `budgets`: parents first; `name`, `limit`, `used`, `peak` (of a parent: no less than this), `waiters`, `waited` (requests
 //!   that ever waited), `dry` (time during which somebody waited), `oldest` of `what`, `connection`, `peer` (null if gone or
-//!   not one, and with `http.show.names=never`), `bytes`, `age`
+//!   not one, and unless `http.show.names` allows it), `bytes`, `age`
 //! - `pool`: `bytes`, `used`, `peak`, `state_used`, `state_limit`, `fragmented`, and `uses` of `name`, `reserve`, `limit`, `used`, `borrowed`,
 //!   `peak`. Unlike `budgets`, it includes long-lived state and caches
 //! - `socket_buffers`: `limit`, `granted`
@@ -28,8 +28,8 @@ use weir_budget::{
 };
 
 use super::document::Document;
+use super::names::Names;
 use super::process::process_memory;
-use super::status::are_never_shown;
 use crate::broker::Broker;
 use crate::runtime::machine;
 
@@ -37,14 +37,20 @@ use crate::runtime::machine;
 const OLDEST: usize = 5;
 
 /// Writes the JSON document that describes the broker's memory use.
-pub(super) fn render(broker: &Broker, document: &mut Document) -> std::fmt::Result {
+pub(super) fn render(broker: &Broker, names: Names, document: &mut Document) -> std::fmt::Result {
     let process = process_memory().unwrap_or_default();
     let metrics = &broker.telemetry.metrics;
     let peak = metrics.note_anonymous(process.anonymous);
     let stalled = broker.network.registry.closed_stalled_count();
     let idled = broker.network.registry.closed_idle_count();
-    let budgets: Vec<Value> =
-        broker.memory.budgets.root.report(OLDEST).iter().map(|report| budget(broker, report)).collect();
+    let budgets: Vec<Value> = broker
+        .memory
+        .budgets
+        .root
+        .report(OLDEST)
+        .iter()
+        .map(|report| budget(broker, names, report))
+        .collect();
     let terms: Vec<Value> = broker
         .layout()
         .plan
@@ -125,15 +131,18 @@ fn pool(broker: &Broker) -> Value {
     })
 }
 
-fn budget(broker: &Broker, report: &BudgetReport) -> Value {
-    let shows_peers = !are_never_shown(&broker.config.load());
+fn budget(broker: &Broker, names: Names, report: &BudgetReport) -> Value {
     let oldest: Vec<Value> = report
         .oldest
         .iter()
         .map(|held| {
             let connection = held.holder.id;
-            let peer =
-                broker.network.registry.peer(connection).filter(|_| shows_peers).map(|peer| peer.to_string());
+            let peer = broker
+                .network
+                .registry
+                .peer(connection)
+                .filter(|_| names.are_shown)
+                .map(|peer| peer.to_string());
             json!({
                 "what": held.holder.what,
                 "connection": connection,

@@ -46,7 +46,7 @@ pub(super) async fn render(broker: Arc<Broker>, is_ready: bool, mut page: Page) 
 type OfTraffic = fn(&Traffic) -> &Counter;
 
 async fn traffic(page: &mut Page, broker: &Arc<Broker>) -> Written {
-    let shown = Shown::of(broker);
+    let shown = Shown::of(broker, page);
     let families: [(&str, &str, OfTraffic); 8] = [
         ("messagesin", "Records appended by producers and coordinators", |it| &it.messages_in),
         ("bytesin", "Bytes of batches appended by producers and coordinators", |it| &it.bytes_in),
@@ -342,7 +342,7 @@ async fn logs(page: &mut Page, broker: &Arc<Broker>) -> Written {
     for family in families {
         by_partition(page, broker, family).await?;
     }
-    let left_out = broker.replicas.topics.partition_count().saturating_sub(Shown::of(broker).most);
+    let left_out = broker.replicas.topics.partition_count().saturating_sub(page.max_named);
     let help = "Partitions omitted from per-partition metrics because of max.metric.partitions";
     page.gauge("weir_metrics_partitions_left_out", help, left_out).await
 }

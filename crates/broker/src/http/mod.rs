@@ -16,6 +16,7 @@ mod health;
 mod in_sync;
 mod memory_page;
 mod metrics_page;
+mod names;
 mod own_metrics;
 mod probes;
 pub(crate) mod process;
@@ -47,12 +48,14 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use weir_budget::Holder;
+use weir_metadata::properties::keys;
 
 use crate::broker::Broker;
 use crate::net::listener::bind;
 use crate::telemetry::LogLimiter;
 use admission::{Slot, Slots, is_local_host};
 use document::Document;
+use names::{Endpoints, Names};
 pub(crate) use site::HttpServer;
 use site::{Site, Stage};
 use text::{PAGE_BYTES, Page};
@@ -219,17 +222,18 @@ async fn respond(site: &Site, request: &Request<Incoming>, peer: SocketAddr) -> 
             Err(_) => return unavailable(JSON, "{ \"status\": \"starting\" }\n"),
         },
     };
+    let endpoints = Endpoints { listener_is_loopback: site.is_loopback, peer: peer.ip() };
+    let names = Names::of(&broker.config.load(), request.headers(), endpoints);
     match request.uri().path() {
-        path if status::serves(path) => {
-            let endpoints = status::Endpoints { listener_is_loopback: site.is_loopback, peer: peer.ip() };
-            status::respond(broker, request, endpoints).await
-        }
-        "/metrics" => metrics(broker, probes::readiness(site).is_ok()).await,
+        path if status::serves(path) => status::respond(broker, request, names).await,
+        "/metrics" => metrics(broker, names, probes::readiness(site).is_ok()).await,
         "/memory" => {
-            rendered(broker, JSON, |document| memory_page::render(broker, document).map(|()| StatusCode::OK))
-                .await
+            rendered(broker, JSON, |document| {
+                memory_page::render(broker, names, document).map(|()| StatusCode::OK)
+            })
+            .await
         }
-        "/health" => rendered(broker, JSON, |document| health::render(broker, document)).await,
+        "/health" => rendered(broker, JSON, |document| health::render(broker, names, document)).await,
         _ => plain(
             StatusCode::NOT_FOUND,
             TEXT,
@@ -248,13 +252,17 @@ fn probe(verdict: Result<&'static str, impl Into<String>>) -> Response<Content> 
 }
 
 /// Starts to render the `/metrics` page, and streams it to the client while it is rendered.
-async fn metrics(broker: &Arc<Broker>, is_ready: bool) -> Response<Content> {
+async fn metrics(broker: &Arc<Broker>, names: Names, is_ready: bool) -> Response<Content> {
     let lease = broker.memory.budgets.http.lease(PAGE_BYTES, Holder::new("metrics", 0));
     let Ok(Ok(lease)) = tokio::time::timeout(MEMORY_TIMEOUT, lease).await else { return too_many() };
     let (sender, pieces) = mpsc::channel(1);
+    let mut page = Page::new(sender, lease);
+    if names.are_in_metrics {
+        page.max_named = broker.config.load().get(keys::MAX_METRIC_PARTITIONS).max(0) as usize;
+    }
     // The spawned task ends when it has rendered the whole metrics page, or when sending fails because the client has
     // disconnected.
-    tokio::spawn(metrics_page::render(Arc::clone(broker), is_ready, Page::new(sender, lease)));
+    tokio::spawn(metrics_page::render(Arc::clone(broker), is_ready, page));
     response(StatusCode::OK, PROMETHEUS, Content::Pieces(pieces))
 }
 

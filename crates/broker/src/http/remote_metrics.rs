@@ -2,8 +2,6 @@
 
 use std::time::Instant;
 
-use weir_metadata::properties::keys;
-
 use super::text::{Disconnected, Kind, Page, QUANTILES};
 use crate::broker::Broker;
 use crate::replica::remote::RemoteStatus;
@@ -35,8 +33,7 @@ pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Disco
         page.counter(&format!("{TOPICS}{name}"), "Always 0: not counted by weir", 0).await?;
     }
     let began = Instant::now();
-    let (total, topics) =
-        manager.status(broker.config.load().get(keys::MAX_METRIC_PARTITIONS).max(0) as usize);
+    let (total, topics) = manager.status(page.max_named);
     let help = "Nanoseconds spent computing the remote log sizes";
     page.gauge(&format!("{TOPICS}remotelogsizecomputationtime"), help, began.elapsed().as_nanos()).await?;
     let gauges: [(&str, &str, OfStatus); 6] = [

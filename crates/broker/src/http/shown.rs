@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use weir_metadata::image::MetadataImage;
-use weir_metadata::properties::keys;
 
 use super::text::{Disconnected, InlineString, Kind, Page};
 use crate::broker::Broker;
@@ -16,9 +15,8 @@ pub(super) struct Shown {
 }
 
 impl Shown {
-    pub(super) fn of(broker: &Broker) -> Self {
-        let most = broker.config.load().get(keys::MAX_METRIC_PARTITIONS).max(0) as usize;
-        Shown { image: broker.image(), most }
+    pub(super) fn of(broker: &Broker, page: &Page) -> Self {
+        Shown { image: broker.image(), most: page.max_named }
     }
 
     /// The topic that comes after the topic `after` on the metrics page, where internal topics are listed last.
@@ -54,7 +52,7 @@ pub(super) async fn by_partition(
     (name, help, figure): (&str, &str, OfPartition),
 ) -> Result<(), Disconnected> {
     page.family(name, help, Kind::Gauge).await?;
-    let shown = Shown::of(broker);
+    let shown = Shown::of(broker, page);
     let (mut left, mut topic) = (shown.most, None);
     while left > 0 {
         topic = shown.next(broker, topic.as_deref());

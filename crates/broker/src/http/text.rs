@@ -50,6 +50,8 @@ pub(super) struct Page {
     text: String,
     /// The name with which the lines of the current metric family begin, including its suffix.
     name: String,
+    /// How many topics, and how many partitions, may have series of their own.
+    pub(super) max_named: usize,
     out: mpsc::Sender<Bytes>,
     _lease: Lease,
 }
@@ -64,7 +66,7 @@ impl Page {
     /// Creates an empty metrics page that is sent piece by piece to `out`. `lease` covers [`PAGE_BYTES`].
     pub(super) fn new(out: mpsc::Sender<Bytes>, lease: Lease) -> Self {
         let text = String::with_capacity(PIECE_BYTES + MAX_LINE_BYTES);
-        Page { text, name: String::new(), out, _lease: lease }
+        Page { text, name: String::new(), max_named: 0, out, _lease: lease }
     }
 
     /// Sends the buffered part of the metrics page once it is large enough to fill one piece of the response.

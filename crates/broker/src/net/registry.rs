@@ -6,6 +6,7 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -123,6 +124,8 @@ struct Entry {
     /// The bytes of memory that are leased for the name of the connection's principal.
     principal_bytes: u32,
     software: Place,
+    /// Identifies the stored credential with which the connection has logged in, if it used one.
+    credential: Option<NonZeroU64>,
 }
 
 /// The connection rates of one listener.
@@ -239,8 +242,13 @@ impl Registry {
         *open.per_address.entry(address).or_insert(0) += 1;
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let state = Arc::new(ConnectionState::new(id, peer, listener));
-        let entry =
-            Entry { state: Arc::clone(&state), task: None, principal_bytes: 0, software: Place::Unknown };
+        let entry = Entry {
+            state: Arc::clone(&state),
+            task: None,
+            principal_bytes: 0,
+            software: Place::Unknown,
+            credential: None,
+        };
         open.entries.insert(id, entry);
         open.rates(listener).opened.inc_by(1);
         Ok(Registered { registry: Arc::clone(self), state })
@@ -256,6 +264,20 @@ impl Registry {
         }
         state.set_principal(principal);
         Ok(())
+    }
+
+    /// Notes the stored credential of a connection's latest login, for [`Self::close_logged_in_with`].
+    pub(crate) fn set_credential(&self, id: u64, credential: Option<NonZeroU64>) {
+        self.open.lock().entries.entry(id).and_modify(|entry| entry.credential = credential);
+    }
+
+    /// Closes the connections whose credential is revoked, and returns their number.
+    pub(crate) fn close_logged_in_with(&self, is_revoked: impl Fn(NonZeroU64) -> bool) -> usize {
+        let mut open = self.open.lock();
+        let revoked = open.entries.values_mut().filter(|entry| entry.credential.is_some_and(&is_revoked));
+        let tasks: Vec<Task> = revoked.filter_map(|entry| entry.task.take()).collect();
+        drop(open);
+        tasks.len()
     }
 
     /// Notes the client software that a connection has announced.

@@ -49,6 +49,17 @@ struct Policy {
 /// The broker's authorizer; empty without `authorizer.class.name`.
 pub(crate) struct Authorizer(Option<ArcSwap<Policy>>);
 
+/// Fails if `image` holds ACLs that `config` would not enforce, unless the operator has said so.
+pub(crate) fn check_stored_acls(config: &BrokerConfig, image: &MetadataImage) -> Result<(), String> {
+    match image.security().acls().len() {
+        count @ 1.. if !config.has_authorizer() && !config.waives_authorizer() => Err(format!(
+            "{count} stored ACLs would not be enforced: {}",
+            weir_metadata::properties::without_authorizer()
+        )),
+        _ => Ok(()),
+    }
+}
+
 impl Authorizer {
     /// Creates an authorizer that enforces the ACLs in the metadata `image`, if the configuration enables authorization.
     pub(crate) fn new(config: &BrokerConfig, image: &MetadataImage, telemetry: &Arc<Telemetry>) -> Self {

@@ -89,12 +89,7 @@ impl Broker {
                 wanted.max(configured)
             );
         }
-        // A dynamic config may declare a config provider that runs in a JVM.
-        let mut layout = Layout::clone(&self.layout());
-        layout.children = super::children::plans(&config);
-        let config = with_limits(&config, &layout);
-        self.memory.layout.store(Arc::new(layout));
-        config
+        with_limits(&config, &self.layout())
     }
 
     fn raise_budget(&self, wanted: u64) -> Result<(), String> {

@@ -5,12 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use weir_jvm::{Installation, Launch, Program, is_agent_option};
-use weir_metadata::image::MetadataImage;
 use weir_metadata::properties::tiering::{StoreLocation, store_location, store_settings};
 use weir_metadata::properties::{BrokerConfig, PropertySet, keys};
 use weir_tier::store::{PluginConfig, StoreKind};
 
-use super::config::dynamic_configs;
 use crate::cluster::quorum;
 use crate::plan::ChildPlan;
 use crate::telemetry::advice::INSTALL_JAVA;
@@ -100,22 +98,12 @@ pub(super) fn plugin_class(config: &BrokerConfig) -> Option<String> {
     }
 }
 
-/// The child JVMs of `config`, with the dynamic configs that it has.
+/// The child JVMs of `config`.
 pub(super) fn plans(config: &BrokerConfig) -> Vec<ChildPlan> {
-    plans_with(config, config.has_java_providers())
-}
-
-/// The child JVMs of `config` once the dynamic configs of `image` apply.
-pub(super) fn plans_under(config: &BrokerConfig, image: &MetadataImage) -> Vec<ChildPlan> {
-    let (of_all, own) = dynamic_configs(image, config.node_id());
-    plans_with(config, config.declares_java_providers(&of_all, &own))
-}
-
-pub(super) fn plans_with(config: &BrokerConfig, has_java_providers: bool) -> Vec<ChildPlan> {
     let programs = [
         config.is_combined_node().then_some(Program::Controller),
         plugin_class(config).map(|_| Program::Plugin),
-        has_java_providers.then_some(Program::ConfigProviders),
+        config.has_java_providers().then_some(Program::ConfigProviders),
     ];
     let plan = |program: Program| {
         let (heap_bytes, property) = heap(config, program);

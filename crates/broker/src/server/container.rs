@@ -26,12 +26,6 @@ const SMALL_BUDGET_BYTES: u64 = 64 * MIB;
 /// The search for a budget that holds the stored state ends here.
 const MAX_BUDGET_BYTES: u64 = 1 << 40;
 
-/// The child JVMs of the node, including that of a config provider which only its stored dynamic configs declare. This reads
-/// the metadata log, which blocks.
-pub fn stored_children(config: &BrokerConfig) -> Vec<ChildPlan> {
-    children::plans_under(config, &StoredState::read_image(config).unwrap_or_else(MetadataImage::empty))
-}
-
 fn with_budget(config: &BrokerConfig, bytes: u64) -> BrokerConfig {
     config.with_defaults(&[(keys::MEMORY_BUDGET_BYTES.name, i64::try_from(bytes).unwrap_or(i64::MAX))])
 }
@@ -107,9 +101,7 @@ impl<'a> Node<'a> {
     fn read(config: &'a BrokerConfig) -> Self {
         progress::begin("measuring the stored state");
         let image = StoredState::read_image(config);
-        let children =
-            image.as_ref().map_or_else(|| children::plans(config), |it| children::plans_under(config, it));
-        Self { config, image, children }
+        Self { config, image, children: children::plans(config) }
     }
 
     fn container_bytes(&self, layout: &Layout) -> u64 {
@@ -286,11 +278,7 @@ pub fn fit_budget(
 fn node_with_doubtful_default<'a>(config: &'a BrokerConfig, limit: &MemoryLimit) -> Option<Node<'a>> {
     let property = keys::MEMORY_BUDGET_BYTES.name;
     let plan = plan_of(config).ok().filter(|_| config.written().get(property).is_none())?;
-    let is_doubtful = |children: &[_]| {
-        config.has_replaced_default(property) || container_bytes(&plan, children) > limit.bytes
-    };
-    // The metadata is read only if a config provider that it declares could make a difference.
-    is_doubtful(&children::plans_with(config, true))
-        .then(|| Node::read(config))
-        .filter(|it| is_doubtful(&it.children))
+    let is_doubtful =
+        config.has_replaced_default(property) || container_bytes(&plan, &plan.children) > limit.bytes;
+    is_doubtful.then(|| Node::read(config))
 }

@@ -23,6 +23,9 @@ pub enum ServerError {
     /// SASL is configured wrongly, or a file or endpoint that it needs cannot be read.
     #[error("SASL: {0}")]
     Sasl(String),
+    /// A protection that is stored in the metadata would not hold.
+    #[error("{0}")]
+    Unprotected(String),
     /// A directory of `log.dirs` or `metadata.log.dir` cannot be locked.
     #[error("log.dirs: {0}")]
     LogDirs(StorageError),

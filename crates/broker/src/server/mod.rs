@@ -44,6 +44,7 @@ mod parts;
 #[cfg(test)]
 mod power_failures;
 mod pressure;
+mod privacy;
 mod publisher;
 mod recovery;
 mod references;
@@ -75,7 +76,7 @@ use crate::runtime::now_ms;
 use crate::telemetry::progress;
 
 pub use self::budget::startup_plan;
-pub use self::container::{BudgetFit, fit_budget, stored_children};
+pub use self::container::{BudgetFit, fit_budget};
 pub use self::durability::durability;
 pub use self::error::ServerError;
 pub use self::java_providers::{is_provider_misconfigured, query_java_providers};
@@ -83,6 +84,7 @@ pub use self::memory_limit::{check_memory_limit, memory_limit_bytes};
 pub use self::memory_plan::plan_of;
 pub use self::offline::alter_scram_credentials_offline;
 pub use self::ownership::ownership_warnings;
+pub use self::privacy::restrict_umask;
 pub use self::sole_voter::SoleVoter;
 pub use self::tiering::check_remote_store;
 

@@ -188,6 +188,9 @@ impl Broker {
         }
         self.metadata.image.store(Arc::new(new.clone()));
         self.metadata.image_changes.fetch_add(1, Ordering::Relaxed);
+        if delta.security_changed {
+            crate::security::sasl::close_revoked(&self.network.registry, old, new);
+        }
         self.start_loading();
         if !delta.topics_deleted.is_empty() {
             self.coordinators

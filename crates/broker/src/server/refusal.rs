@@ -30,7 +30,7 @@ impl ServerError {
         let memory = || plan_of(config).ok()?.memory().ok();
         let lacks_jvm = |program| children::installation(config, program).is_err();
         match self {
-            Self::Plan(_) | Self::TooFewDescriptors { .. } => true,
+            Self::Plan(_) | Self::TooFewDescriptors { .. } | Self::Unprotected(_) => true,
             _ if may_lack_a_disk(config) => false,
             _ if self.denied_access(config).is_some() => true,
             Self::Limit { .. } | Self::MetadataExceedsBudget { .. } | Self::Tls(_) | Self::Identity(_) => {

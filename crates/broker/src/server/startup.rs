@@ -30,7 +30,7 @@ use super::source::{MetadataSource, PendingSource, Registered};
 use super::takeover::StoredState;
 use super::{
     Server, background, budget, combined, coordinators, cordon, hung_directories, membership, memory_limit,
-    own_quorum, ownership, recovery, references, release, tiering, tls,
+    own_quorum, ownership, privacy, recovery, references, release, tiering, tls,
 };
 use crate::api::table;
 use crate::broker::{Broker, BrokerMemory, Lifecycle, MetadataState, Role};
@@ -41,6 +41,7 @@ use crate::replica::remote;
 use crate::runtime::failure::Failure;
 use crate::runtime::machine;
 use crate::runtime::scheduling::Watchdog;
+use crate::security::authorizer::check_stored_acls;
 use crate::security::sasl::Sasl;
 use crate::security::tls::Tls;
 use crate::telemetry::advice::SET_BUDGET;
@@ -293,6 +294,7 @@ impl Locked {
         cordon::apply(&self.logs, &stored, source.image());
         let (tls, config) = tls::load(config, &stored, layout, budgets)?;
         references::check(&stored).map_err(ServerError::Metadata)?;
+        check_stored_acls(&config, source.image()).map_err(ServerError::Unprotected)?;
         let remote =
             tiering::open(&config, &self.logs, source.image(), layout, budgets, *descriptor_limit).await?;
         self.planned.config = config;
@@ -320,6 +322,7 @@ impl Checked {
         let replicas = registered.role.member().map(|member| member.replica_charge.lock());
         recovery::load_logs(logs, config, &registered.image, removed_topics, replicas.as_deref())?;
         drop(replicas);
+        privacy::protect_partitions(config);
         Ok(Recovered { registered, cluster_id: identity.cluster_id, remote, tls, locked })
     }
 }

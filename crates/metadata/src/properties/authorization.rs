@@ -9,8 +9,8 @@ use crate::acl::STANDARD_AUTHORIZER;
 
 /// Kafka's StandardAuthorizer reads `super.users` and `allow.everyone.if.no.acl.found` itself, so they are not in Kafka's
 /// table of broker properties.
-const SUPER_USERS: &str = "super.users";
-const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
+pub(super) const SUPER_USERS: &str = "super.users";
+pub(super) const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 
 pub(super) fn is_of_the_authorizer(name: &str) -> bool {
     [SUPER_USERS, ALLOW_EVERYONE].contains(&name)
@@ -20,6 +20,11 @@ impl BrokerConfig {
     /// Whether requests are authorized.
     pub fn has_authorizer(&self) -> bool {
         !self.get(keys::AUTHORIZER_CLASS_NAME).is_empty()
+    }
+
+    /// Whether the operator has stated that no request is authorized, with an empty `authorizer.class.name`.
+    pub fn waives_authorizer(&self) -> bool {
+        !self.has_authorizer() && self.written().get(keys::AUTHORIZER_CLASS_NAME.name).is_some()
     }
 
     /// The principals of `super.users`.
@@ -35,6 +40,15 @@ impl BrokerConfig {
     fn written_text(&self, name: &str) -> &str {
         self.written().get(name).map_or("", |setting| trim(&setting.value))
     }
+}
+
+/// The end of the refusal of a protection that needs an authorizer.
+pub fn without_authorizer() -> String {
+    let name = keys::AUTHORIZER_CLASS_NAME.name;
+    format!(
+        "without an authorizer, every client may do everything. Write the line `{name}={STANDARD_AUTHORIZER}`, or the line \
+         `{name}=` to allow that"
+    )
 }
 
 pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>, notes: &mut Vec<Note>) {
@@ -55,9 +69,12 @@ pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>, note
     for name in ["create.topic.policy.class.name", "alter.config.policy.class.name"] {
         // In a cluster, Kafka's controllers enforce the policies.
         if !config.written_text(name).is_empty() && !config.is_cluster_member() {
-            let text = "the policy is NOT enforced, because a standalone server has no Kafka controller to run it; restrict \
-                        these requests with ACLs";
-            notes.push(note(NoteLevel::Warning, name, text.to_owned()));
+            let remedy = format!(
+                "a standalone server cannot enforce it. Set {}=true to run it in Kafka's controller, or write the line \
+                 `{name}=` to start without the policy",
+                keys::KAFKA_CONTROLLER_ENABLE.name
+            );
+            refuse(name, remedy);
         }
     }
     let rate = keys::MAX_CONNECTION_CREATION_RATE.name;
@@ -75,6 +92,12 @@ pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>, note
         }
     }
     if !config.has_authorizer() {
+        if config.written_text(ALLOW_EVERYONE).eq_ignore_ascii_case("false") && !config.waives_authorizer() {
+            errors.push(MetadataError::Conflict(format!(
+                "{ALLOW_EVERYONE}=false has no effect: {}",
+                without_authorizer()
+            )));
+        }
         for name in
             [SUPER_USERS, ALLOW_EVERYONE].into_iter().filter(|name| config.written().get(name).is_some())
         {
@@ -125,16 +148,20 @@ mod tests {
     }
 
     #[test]
-    fn plugins_refuse_startup_and_policies_get_a_warning() {
+    fn a_protection_that_would_not_hold_refuses_startup() {
         for name in ["authorizer.class.name", "client.quota.callback.class"] {
             let error = load(&format!("{name}=com.example.Plugin")).unwrap_err();
             assert!(error.contains(name) && error.contains("com.example.Plugin"), "{error}");
         }
-        for name in ["create.topic.policy.class.name", "alter.config.policy.class.name", SUPER_USERS] {
-            let notes = load(&format!("{name}=com.example.Plugin")).unwrap().notes;
-            assert!(
-                matches!(&notes[..], [note] if note.property == name && note.level == NoteLevel::Warning)
-            );
+        for name in ["create.topic.policy.class.name", "alter.config.policy.class.name"] {
+            assert!(load(&format!("{name}=com.example.Plugin")).unwrap_err().contains(&format!("`{name}=`")));
+            load(&format!("{name}=")).unwrap();
         }
+        assert!(load(&format!("{ALLOW_EVERYONE}=false")).unwrap_err().contains("`authorizer.class.name=`"));
+        load(&format!("{ALLOW_EVERYONE}=false\nauthorizer.class.name=")).unwrap();
+        let notes = load(&format!("{SUPER_USERS}=User:a")).unwrap().notes;
+        assert!(
+            matches!(&notes[..], [note] if note.property == SUPER_USERS && note.level == NoteLevel::Warning)
+        );
     }
 }

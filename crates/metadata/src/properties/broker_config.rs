@@ -168,14 +168,9 @@ impl BrokerConfig {
         Self { inner: Arc::new(Inner { providers: Some(providers), ..(*self.inner).clone() }) }
     }
 
-    /// Whether the file or the dynamic configs declare a config provider that runs in a child JVM.
+    /// Whether the file declares a config provider that runs in a child JVM.
     pub fn has_java_providers(&self) -> bool {
-        self.declares_java_providers(self.dynamic_default(), self.dynamic())
-    }
-
-    /// What [`BrokerConfig::has_java_providers`] would return with these dynamic configs. It reads no reference.
-    pub fn declares_java_providers(&self, dynamic_default: &ConfigMap, dynamic: &ConfigMap) -> bool {
-        self.resolver([dynamic_default, dynamic]).needs_jvm()
+        self.resolver(&[]).needs_jvm()
     }
 
     /// Whether [`BrokerConfig::with_dynamic`] would start a JVM to resolve these dynamic configs.
@@ -187,14 +182,13 @@ impl BrokerConfig {
     fn resolver_of_values(&self, dynamic_default: &ConfigMap, dynamic: &ConfigMap) -> Resolver<'_> {
         let ignored = self.get(keys::DYNAMIC_CONFIG_IGNORE);
         let texts = resolvable(dynamic_default, true, &ignored).chain(resolvable(dynamic, false, &ignored));
-        self.resolver([dynamic_default, dynamic]).expecting(texts)
+        self.resolver(&[dynamic_default, dynamic]).expecting(texts)
     }
 
     /// Creates a resolver for config provider references. `layers` are the dynamic configs of all brokers and
     /// of this one.
-    pub(super) fn resolver(&self, layers: [&ConfigMap; 2]) -> Resolver<'_> {
-        let ignored = self.get(keys::DYNAMIC_CONFIG_IGNORE);
-        Resolver::new(self.inner.providers.as_deref(), &self.inner.written, layers, &ignored)
+    fn resolver(&self, layers: &[&ConfigMap]) -> Resolver<'_> {
+        Resolver::new(self.inner.providers.as_deref(), &self.inner.written, layers)
     }
 
     /// The two levels of dynamic configs: this broker's own, then the cluster-wide defaults.

@@ -19,6 +19,7 @@ pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>, note
     same_ids(config, errors);
     consistency(config, notes, errors);
     super::authorization::check(config, errors, notes);
+    super::misspelled::check(config, errors);
     directories(config, errors, notes);
     errors.extend(super::cordon::check(config).err());
     super::authentication::check(config, errors, notes);

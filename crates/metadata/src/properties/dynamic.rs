@@ -8,7 +8,7 @@ use super::broker_config::{BrokerConfig, RunningBudget, check_admits_clients};
 use super::group_config::group_value;
 use super::keys;
 use super::layer::{self, Layer};
-use super::providers::{PROVIDERS, is_declared_in};
+use super::providers::{PROVIDERS, is_declared_in, redeclared};
 use super::secrets::references;
 use super::suggest::meant;
 use super::table::{Property, Scope, lookup};
@@ -230,10 +230,11 @@ pub(crate) fn validate_broker_change(
         those(|name| name.starts_with("ssl.")),
         "These security configs can be dynamically updated only per-listener using the listener prefix",
     )?;
+    refuse(
+        redeclared(broker.written(), configs),
+        "Cannot declare or configure a config provider dynamically; these configs must be the same in the properties file",
+    )?;
     let layers = if per_broker { [broker.dynamic_default(), after] } else { [after, broker.dynamic()] };
-    if changes_providers {
-        broker.resolver(layers).check(after).map_err(|error| MetadataError::Conflict(broker.hide(&error)))?;
-    }
     let (proposed, _) = broker.with_dynamic(layers[0], layers[1]);
     let layer = proposed.layers()[usize::from(!per_broker)];
     for name in configs.keys() {
@@ -286,7 +287,7 @@ fn check_value(
     if layer.provided.is_provided(name) && !is_kafkas && layer::parse(broker.release(), name, stored).is_err()
     {
         return Err(MetadataError::Conflict(format!(
-            "Cannot resolve {name}: unless a config is free text, {PROVIDERS} and {PROVIDERS}.<name>.class must be dynamic \
+            "Cannot resolve {name}: unless a config is free text, {PROVIDERS} and {PROVIDERS}.<name>.class must be repeated as dynamic \
              configs of the same resource"
         )));
     }

@@ -32,6 +32,7 @@ mod layer;
 mod listeners;
 mod load;
 mod markdown;
+mod misspelled;
 mod note;
 mod offset_reset;
 pub mod older_reading;
@@ -49,6 +50,7 @@ mod unhonoured;
 mod value;
 
 pub use authentication::is_authentication_property;
+pub use authorization::without_authorizer;
 pub use broker_config::{BrokerConfig, Ceilings};
 pub use consumer_groups::assignor_name;
 pub(crate) use describe::describe_new_topic;

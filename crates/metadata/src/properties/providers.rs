@@ -31,14 +31,6 @@ pub trait ConfigProviders: Send + Sync + RefUnwindSafe {
     fn needs_jvm(&self, _class: &str) -> bool {
         false
     }
-
-    /// Checks the class of a provider whose class or parameters are dynamic configs. By default, all are allowed.
-    ///
-    /// # Errors
-    /// Clients may not configure a provider of this class.
-    fn check_dynamic_class(&self, _class: &str) -> Result<(), String> {
-        Ok(())
-    }
 }
 
 /// A config provider, which resolves references in property values. It is dropped once a set of properties is resolved.
@@ -65,12 +57,30 @@ fn class_property(provider: &str) -> String {
     format!("{PROVIDERS}.{provider}.class")
 }
 
+/// The names in `configs` that declare or configure a provider otherwise than the file does. Kafka's nodes need a provider among
+/// the dynamic configs for a value that is not free text, so those may repeat the file.
+pub(super) fn redeclared<'a>(written: &PropertySet, configs: &'a ConfigMap) -> Vec<&'a str> {
+    let repeats = |name: &str, value: &str| {
+        written.get(name).is_some_and(|it| match name {
+            PROVIDERS => value
+                .split(',')
+                .all(|provider| provider.trim().is_empty() || is_listed(&it.value, provider.trim())),
+            _ => it.value.trim() == value.trim() && !written.is_provided(name),
+        })
+    };
+    let declaring =
+        configs.iter().filter(|(name, value)| name.starts_with(PROVIDERS) && !repeats(name, value));
+    declaring.map(|(name, _)| name.as_str()).collect()
+}
+
 /// Resolves the config provider references in one pass over a broker's dynamic configs.
+///
+/// Only the properties file configures providers. A client could otherwise read any file or variable through its own.
 pub(super) struct Resolver<'a> {
     providers: Option<&'a dyn ConfigProviders>,
     settings: PropertySet,
-    /// The names of the config provider settings that come from dynamic configs instead of the properties file.
-    dynamic_names: BTreeSet<String>,
+    /// The providers that Kafka or an earlier release has let dynamic configs list.
+    listed_dynamically: Vec<String>,
     wanted: WantedKeys,
     opened: OnceCell<OpenProviders>,
     references: Cell<usize>,
@@ -78,31 +88,24 @@ pub(super) struct Resolver<'a> {
 }
 
 impl<'a> Resolver<'a> {
-    /// Creates a resolver of config provider references. As in Kafka, the providers are configured by the properties file,
-    /// which each of the dynamic config `layers` overrides in turn.
+    /// Creates a resolver for the references in the dynamic config `layers`.
     pub(super) fn new(
         providers: Option<&'a dyn ConfigProviders>,
         written: &PropertySet,
-        layers: [&ConfigMap; 2],
-        ignored: &[String],
+        layers: &[&ConfigMap],
     ) -> Self {
-        let written = written.iter().map(|(name, setting)| (name, &setting.value));
-        let dynamic = layers.into_iter().flatten().filter(|(name, _)| !ignored.contains(name));
-        let (mut settings, mut dynamic_names) = (PropertySet::new(), BTreeSet::new());
-        for (name, value) in written.filter(|(name, _)| name.starts_with(PROVIDERS)) {
-            settings.insert(name, value, Origin::Override);
+        let mut settings = PropertySet::new();
+        for (name, setting) in written.iter().filter(|(name, _)| name.starts_with(PROVIDERS)) {
+            settings.insert(name, &setting.value, Origin::Override);
         }
-        for (name, value) in dynamic.filter(|(name, _)| name.starts_with(PROVIDERS)) {
-            settings.insert(name, value, Origin::Override);
-            dynamic_names.insert(name.clone());
-        }
+        let listed_dynamically = layers.iter().filter_map(|it| it.get(PROVIDERS).cloned()).collect();
         let (wanted, opened, references, provided_bytes) = Default::default();
-        Self { providers, settings, dynamic_names, wanted, opened, references, provided_bytes }
+        Self { providers, settings, listed_dynamically, wanted, opened, references, provided_bytes }
     }
 
     /// Announces the `values` whose references will be resolved, so that each provider is asked only once for each path.
     pub(super) fn expecting<'v>(mut self, values: impl Iterator<Item = &'v str>) -> Self {
-        let declared = values.flat_map(references).filter(|it| self.has(it.provider));
+        let declared = values.flat_map(references).filter(|it| self.is_in_file(it.provider));
         let mut wanted = WantedKeys::new();
         for Reference { provider, path, key, .. } in declared.take(MAX_REFERENCES) {
             let paths = wanted.entry(provider.to_owned()).or_default();
@@ -132,47 +135,23 @@ impl<'a> Resolver<'a> {
         self.providers.zip(class).is_some_and(|(providers, class)| providers.needs_jvm(class.value.trim()))
     }
 
-    /// Whether the config provider named `provider` is declared. A reference to an undeclared provider is literal text, as
-    /// in Kafka.
+    /// Whether a reference to `provider` must be resolved. A reference to an undeclared provider is literal text, as in Kafka.
     pub(super) fn has(&self, provider: &str) -> bool {
+        self.is_in_file(provider) || self.listed_dynamically.iter().any(|names| is_listed(names, provider))
+    }
+
+    fn is_in_file(&self, provider: &str) -> bool {
         self.settings.get(PROVIDERS).is_some_and(|names| is_listed(&names.value, provider))
             && self.settings.get(&class_property(provider)).is_some()
     }
 
-    /// Checks that each provider configured in `configs` can be created.
-    pub(super) fn check(&self, configs: &ConfigMap) -> Result<(), String> {
-        let is_set = |provider: &&str| {
-            let prefix = format!("{PROVIDERS}.{provider}.");
-            configs.range(prefix.clone()..).next().is_some_and(|(name, _)| name.starts_with(&prefix))
-        };
-        let names = self.names().take(MAX_REFERENCES).filter(|name| self.has(name)).filter(is_set);
-        let wanted = names.map(|name| (name.to_owned(), BTreeMap::new())).collect();
-        self.open(wanted).into_values().try_for_each(|provider| provider.map(drop))
-    }
-
-    fn open(&self, mut wanted: WantedKeys) -> OpenProviders {
-        let refuse = |name: &String| Some((name.clone(), Err(self.check_allowed(name).err()?)));
-        let mut opened: OpenProviders = wanted.keys().filter_map(refuse).collect();
-        wanted.retain(|name, _| !opened.contains_key(name));
-        if let Some(providers) = self.providers {
-            opened.append(&mut providers.open(&wanted, &self.settings, true));
-        }
-        opened
-    }
-
-    fn check_allowed(&self, provider: &str) -> Result<(), String> {
-        let providers = self.providers.ok_or("this server has no config providers")?;
-        // As in Kafka, a provider that only the file configures may have any class.
-        let prefix = format!("{PROVIDERS}.{provider}.");
-        if self.dynamic_names.range(prefix.clone()..).next().is_some_and(|name| name.starts_with(&prefix))
-            && let Some(class) = self.settings.get(&class_property(provider))
-        {
-            providers.check_dynamic_class(class.value.trim())?;
-        }
-        Ok(())
-    }
-
     pub(super) fn get(&self, reference: &Reference<'_>) -> Result<String, String> {
+        if !self.is_in_file(reference.provider) {
+            return Err(format!(
+                "only dynamic configs declare its provider; declare it with {PROVIDERS} in the properties file"
+            ));
+        }
+        let providers = self.providers.ok_or("this server has no config providers")?;
         self.references.set(self.references.get() + 1);
         let keys = self.wanted.get(reference.provider).and_then(|paths| paths.get(reference.path));
         // Only the references up to the limit are wanted.
@@ -181,7 +160,7 @@ impl<'a> Resolver<'a> {
                 "the dynamic configs of a broker may have at most {MAX_REFERENCES} references"
             ));
         }
-        let opened = self.opened.get_or_init(|| self.open(self.wanted.clone()));
+        let opened = self.opened.get_or_init(|| providers.open(&self.wanted, &self.settings, true));
         let provider = opened.get(reference.provider).ok_or("the config provider was not created")?;
         let value = provider.as_ref().map_err(String::clone)?.get(reference)?;
         if !self.admits(value.len()) {

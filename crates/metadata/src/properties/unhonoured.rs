@@ -146,10 +146,10 @@ impl BrokerConfig {
     /// reports.
     pub fn unhonoured_dynamic(&self, name: &str) -> Option<String> {
         let text = self.dynamic_value(name).filter(|_| !is_dynamic_only(name))?;
-        // Config providers can be set both in the file and dynamically, whereas the authorizer and the remote store are read
-        // from the file only.
         if name.starts_with("config.providers") {
-            None
+            let stored = super::ConfigMap::unit(name.to_owned(), text.to_owned());
+            let differs = !super::providers::redeclared(self.written(), &stored).is_empty();
+            differs.then(|| "has no effect: only the properties file configures providers".to_owned())
         } else if super::authorization::is_of_the_authorizer(name)
             || name.starts_with("rsm.config.")
             || name.starts_with(CRUISE_CONTROL)
@@ -167,6 +167,9 @@ impl BrokerConfig {
         let reason = match lookup(scope, name) {
             _ if scope == Scope::Broker && super::is_authentication_property(name) => {
                 "SASL is configured by the properties file only"
+            }
+            _ if scope == Scope::Broker && name == "config.providers" => {
+                return self.unhonoured_dynamic(name);
             }
             None if scope == Scope::Broker => return self.unhonoured_dynamic(name),
             None => "it is unknown",

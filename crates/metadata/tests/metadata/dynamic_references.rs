@@ -34,6 +34,7 @@ impl Vault {
     }
 
     fn broker(&self, file: &str) -> BrokerConfig {
+        let file = format!("config.providers=v\nconfig.providers.v.class=Vault\n{file}");
         let loaded = BrokerConfig::from_properties(&PropertySet::parse(file.as_bytes()).unwrap()).unwrap();
         loaded.config.with_providers(Arc::new(self.clone()))
     }
@@ -43,7 +44,7 @@ fn map(pairs: &[(&str, &str)]) -> ConfigMap {
     pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
 }
 
-/// Builds dynamic configs that set `name` to `text` and declare the config provider `v`.
+/// Builds dynamic configs that set `name` to `text` and repeat the file's config provider `v`.
 fn declared(name: &str, text: &str) -> ConfigMap {
     map(&[("config.providers", "v"), ("config.providers.v.class", "Vault"), (name, text)])
 }
@@ -63,8 +64,7 @@ fn a_reference_that_fails_keeps_the_value_in_effect() {
         config = next;
         vault.0.lock().unwrap().clear();
     }
-    // These dynamic configs refer to a config provider that they no longer declare.
-    let undeclared = map(&[("log.retention.ms", "${v:ms}")]);
+    let undeclared = map(&[("log.retention.ms", "${other:ms}")]);
     let (next, _) = config.with_dynamic(&undeclared, &none);
     assert_eq!((next.topic_defaults().retention_ms, next.unresolved_dynamic().count()), (-1, 1));
     let (next, _) = config.with_dynamic(&configs, &map(&[("log.retention.ms", "7")]));
@@ -96,10 +96,30 @@ fn references_are_limited_in_number_and_size() {
 fn only_free_text_may_refer_to_a_provider_of_the_file() {
     let vault = Vault::default();
     vault.put("five", "5");
-    let broker = vault.broker("config.providers=v\nconfig.providers.v.class=Vault");
+    let broker = vault.broker("");
     let check = |name| validate_broker_configs(&broker, &map(&[(name, "${v:five}")]), true);
     check("errors.deadletterqueue.topic.name.prefix").unwrap();
     assert!(check("log.retention.ms").unwrap_err().to_string().contains("of the same resource"));
+}
+
+#[test]
+fn only_the_file_declares_and_configures_providers() {
+    let vault = Vault::default();
+    vault.put("pin", "4711");
+    let broker = vault.broker("config.providers.v.param.allowed.paths=/a");
+    let own = map(&[
+        ("config.providers", "own"),
+        ("config.providers.own.class", "Vault"),
+        ("log.retention.bytes", "${own:pin}"),
+        ("errors.deadletterqueue.topic.name.prefix", "${own:pin}"),
+    ]);
+    for configs in [&own, &declared("config.providers.v.param.allowed.paths", "/")] {
+        let error = validate_broker_configs(&broker, configs, true).unwrap_err().to_string();
+        assert!(error.contains("Cannot declare or configure"), "{error}");
+    }
+    // A controller stores what a broker would refuse.
+    let (stored, _) = broker.with_dynamic(&ConfigMap::new(), &own);
+    assert_eq!((stored.topic_defaults().retention_bytes, stored.unresolved_dynamic().count()), (-1, 2));
 }
 
 #[test]

@@ -14,6 +14,7 @@ final class WeirProcess {
     /** The exit codes for SIGILL, SIGABRT, SIGBUS and SIGSEGV. */
     private static final Set<Integer> CRASHES = Set.of(132, 134, 135, 139);
     private static final int TIMEOUT_SECONDS = 60, SHUTDOWN_SECONDS = 30;
+    private static final String HANDLER = "sasl.server.callback.handler.class";
 
     final Process process;
     final Path log;
@@ -22,6 +23,13 @@ final class WeirProcess {
 
     WeirProcess(int nodeId, Properties properties, Map<String, String> environment) throws IOException {
         properties.put("http.listener", "127.0.0.1:" + httpPort);
+        // Kafka's tests rely on its default of unsigned tokens, which weir accepts only where their handler is named.
+        var names = properties.stringPropertyNames();
+        if (names.stream().anyMatch(name -> name.endsWith("sasl.enabled.mechanisms") && properties.getProperty(name).contains("OAUTHBEARER"))
+            && names.stream().noneMatch(name -> name.endsWith("jwks.endpoint.url") || name.endsWith(HANDLER)))
+            for (String listener : properties.getProperty("listeners", "").split(","))
+                properties.put("listener.name." + listener.split(":")[0].trim().toLowerCase(java.util.Locale.ROOT) + ".oauthbearer." + HANDLER,
+                    "org.apache.kafka.common.security.oauthbearer.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler");
         Path file = test.logs.resolve("weir-" + nodeId + ".properties");
         try (var out = Files.newOutputStream(file)) {
             properties.store(out, null);

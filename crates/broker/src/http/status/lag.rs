@@ -11,10 +11,10 @@ use serde_json::json;
 use weir_coordinator::{CommittedOffset, GroupFilter, Shard};
 
 use super::list::{Object, ROWS_BYTES, TopRows};
-use super::names::Names;
 use crate::broker::Broker;
 use crate::coordinators::runtime::PartitionCounts;
 use crate::http::document::Document;
+use crate::http::names::Names;
 use crate::replica::Topic;
 use crate::runtime::now_ms;
 use crate::telemetry::largest::{NAME_BYTES, truncated};

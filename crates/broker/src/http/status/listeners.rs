@@ -5,9 +5,9 @@ use std::fmt;
 use serde_json::json;
 
 use super::list::{Object, ROWS_BYTES};
-use super::names::Names;
 use crate::broker::Broker;
 use crate::http::document::Document;
+use crate::http::names::Names;
 
 pub(super) fn render(broker: &Broker, names: Names, document: &mut Document) -> fmt::Result {
     let listeners = &broker.network.listeners;

@@ -10,43 +10,28 @@ mod history;
 mod lag;
 mod list;
 mod listeners;
-mod names;
 mod requests;
 mod topics;
 mod waits;
 
 use std::fmt::{self, Write};
-use std::net::IpAddr;
 
 use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use hyper::{Request, Response, StatusCode};
 
-use self::names::Names;
-pub(super) use self::names::are_never_shown;
 use super::document::Document;
+use super::names::Names;
 use super::{Content, HTML, JSON, TEXT, plain, rendered};
 use crate::broker::Broker;
 use crate::runtime::now_ms;
 use crate::telemetry::range::Range;
-
-/// What the status page knows of an HTTP connection: the client's address, and whether the listener is on loopback.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Endpoints {
-    pub(super) listener_is_loopback: bool,
-    pub(super) peer: IpAddr,
-}
 
 /// Whether `path` is a URL path of the status page, which [`respond`] handles.
 pub(super) fn serves(path: &str) -> bool {
     path == "/" || path.starts_with("/status/")
 }
 
-pub(super) async fn respond<B>(
-    broker: &Broker,
-    request: &Request<B>,
-    endpoints: Endpoints,
-) -> Response<Content> {
-    let names = Names::of(&broker.config.load(), request.headers(), endpoints);
+pub(super) async fn respond<B>(broker: &Broker, request: &Request<B>, names: Names) -> Response<Content> {
     let mut response = match (request.uri().path(), range_of(request.uri().query())) {
         ("/", _) => page(broker).await,
         ("/status/topics", _) => json(broker, |document| topics::render(broker, names, document)).await,

@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 use weir_protocol::messages::ApiKey;
 
 use super::list::{Object, ROWS_BYTES};
-use super::names::Names;
 use super::now_and_startup_ms;
 use crate::broker::Broker;
 use crate::http::document::Document;
+use crate::http::names::Names;
 use crate::telemetry::largest::{COUNTED_BYTES, MIN_BYTES, Outcome, Row};
 use crate::telemetry::range::Range;
 

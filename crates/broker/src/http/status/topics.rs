@@ -6,9 +6,9 @@ use std::fmt;
 use serde_json::json;
 
 use super::list::{Object, ROWS_BYTES, TopRows};
-use super::names::Names;
 use crate::broker::Broker;
 use crate::http::document::Document;
+use crate::http::names::Names;
 
 pub(super) fn render(broker: &Broker, names: Names, document: &mut Document) -> fmt::Result {
     let image = broker.image();

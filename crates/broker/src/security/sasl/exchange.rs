@@ -8,6 +8,7 @@ use weir_net::sasl::oauthbearer::{Invalid, Message, Validator, validation_bytes}
 use weir_net::sasl::scram::{self, Credential, Hash};
 use weir_net::sasl::{Identity, Refusal, Step, gssapi};
 
+use super::StoredCredential;
 use super::keys::Keys;
 use super::listener::{Method, Verifier};
 use crate::runtime::task::block_in_place;
@@ -24,6 +25,8 @@ pub(crate) struct Exchange {
     scram: Option<Box<scram::Server>>,
     kerberos: Option<Box<gssapi::Server>>,
     is_with_token: bool,
+    /// The credential in the metadata that the client uses, if any.
+    pub(crate) stored: Option<Box<StoredCredential>>,
     /// Set when a login with a delegation token has succeeded.
     pub(crate) token_owner: Option<weir_net::Principal>,
 }
@@ -59,6 +62,7 @@ impl Exchange {
                         let valid = tokens::owner(&image(), &id);
                         let (owner, expires_ms) =
                             valid.ok_or_else(|| Refusal::of(&id, "the delegation token has expired"))?;
+                        self.stored = Some(Box::new(StoredCredential::Token(id)));
                         let name = self.token_owner.insert(owner).name().to_owned();
                         Ok(Step::Done(Identity { name, expires_ms: Some(expires_ms) }, last))
                     }
@@ -66,8 +70,12 @@ impl Exchange {
                 },
                 None => {
                     let nonce = scram::random_text().map_err(|error| Refusal::new(error.to_string()))?;
-                    let lookup =
-                        |name: &str| credential(&image(), *hash, name).or_else(|| users.get(name).cloned());
+                    let lookup = |name: &str| {
+                        let stored = credential(&image(), *hash, name);
+                        let key = || Box::new(StoredCredential::Scram((*hash as i8, name.to_owned())));
+                        self.stored = stored.is_some().then(key);
+                        stored.or_else(|| users.get(name).cloned())
+                    };
                     let mut older = Vec::new();
                     let lookup_token = |id: &str, salt: &[u8]| {
                         let key = token_key

@@ -18,6 +18,7 @@ use crate::plan::Memory;
 use crate::telemetry::counter::Counter;
 
 const SERVER_HANDLER: &str = "sasl.server.callback.handler.class";
+const UNSECURED_HANDLER: &str = "org.apache.kafka.common.security.oauthbearer.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
 const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 const JWKS_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -247,6 +248,13 @@ impl Settings<'_> {
                     .is_some_and(|class| !class.contains("UnsecuredValidator")) =>
                 {
                     return Err(format!("{SERVER_HANDLER} needs {JWKS_URL}"));
+                }
+                None if self.text(SERVER_HANDLER).is_none() => {
+                    return Err(format!(
+                        "without {JWKS_URL}, anybody could log in under any name. Set it, or write the line \
+                         `listener.name.{}.oauthbearer.{SERVER_HANDLER}={UNSECURED_HANDLER}` to accept unsigned tokens",
+                        listener.to_lowercase()
+                    ));
                 }
                 None => {
                     let validator = Validator::unsecured(

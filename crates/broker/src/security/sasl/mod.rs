@@ -4,6 +4,7 @@ mod exchange;
 mod keys;
 mod listener;
 mod logins;
+mod revocation;
 
 use std::sync::Arc;
 
@@ -14,6 +15,7 @@ pub(crate) use self::exchange::Exchange;
 use self::keys::Keys;
 pub(crate) use self::listener::{SaslListener, Verifier};
 pub(crate) use self::logins::{LOGIN_BYTES, Login, Logins};
+pub(crate) use self::revocation::{StoredCredential, close_revoked};
 use crate::plan::Memory;
 
 /// The SASL state of a server.

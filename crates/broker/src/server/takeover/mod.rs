@@ -4,6 +4,7 @@
 //! The machine's own name is looked up if a listener advertises it.
 
 mod advertised;
+mod defaults;
 mod differences;
 mod plugin;
 mod sizing;
@@ -33,6 +34,7 @@ use super::{children, config, own_quorum, ownership, plan_of, references, releas
 use crate::cluster::member::check_features;
 use crate::cluster::quorum::{self, Inspected, StoredQuorum};
 use crate::net::peer::Dialer;
+use crate::security::authorizer::check_stored_acls;
 use crate::security::sasl::Sasl;
 use crate::security::tls::check_tls;
 
@@ -46,7 +48,7 @@ const MAX_NAMED: usize = 5;
 #[derive(Clone, Debug)]
 pub struct Finding {
     /// The finding's machine-readable category: `properties`, `directories`, `metadata`, `features`, `quorum`, `partitions`,
-    /// `tls`, `sasl`, `listeners`, `tiered-storage`, `budget`, `topics`, `requests`, `metrics` or `zookeeper`.
+    /// `tls`, `sasl`, `listeners`, `tiered-storage`, `budget`, `topics`, `requests`, `metrics`, `defaults` or `zookeeper`.
     pub id: &'static str,
     /// The message for the operator: what the takeover check found and what to do.
     pub text: String,
@@ -156,9 +158,11 @@ pub fn check(config: &BrokerConfig) -> Report {
     }
     let dynamic = check_dynamic_configs(config, &image, &mut report);
     check_security(config, &dynamic, &mut report);
+    report.blockers.extend(check_stored_acls(config, &image).err().map(|it| Finding::new("properties", it)));
     check_tiering(config, &image, &mut report);
     super::cruise_control::problems(&dynamic).into_iter().for_each(|text| report.warn("metrics", text));
     advertised::compare(config, &image, &mut report);
+    defaults::list(config, &image, &mut report);
     differences::list(&dynamic, &image, &mut report);
     let mut node = Node {
         node_id: config.node_id(),

@@ -9,7 +9,7 @@ use crate::cluster::charge::{ImageCharge, MetadataCharge};
 use crate::coordinators::transactions::eviction_threshold_bytes;
 use crate::plan::{CONNECTION_BYTES, Layout, PARTITION_BYTES, PRODUCER_ID_BYTES, SEGMENT_BYTES};
 use crate::server::standalone::check_fits;
-use crate::server::{ServerError, children, plan_of};
+use crate::server::{ServerError, plan_of};
 
 const MIB: u64 = 1 << 20;
 pub(super) const MAX_BUDGET_BYTES: u64 = 1 << 40;
@@ -142,8 +142,7 @@ pub(super) fn size(config: &BrokerConfig, state: &State<'_>, report: &mut Report
     let recommended = [Demand::WithHeadroom, Demand::Pinned]
         .into_iter()
         .find_map(|it| powers().find_map(|bytes| fitting(bytes, it)));
-    report.budget = recommended.map(|mut recommended| {
-        recommended.children = children::plans_under(config, state.image);
+    report.budget = recommended.map(|recommended| {
         let (mut too_small, mut enough) = (0_u64, recommended.plan.limit / MIB);
         while enough - too_small > 1 {
             let middle = too_small.midpoint(enough);

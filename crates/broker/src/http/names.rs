@@ -7,7 +7,12 @@ use hyper::header::HOST;
 use hyper::http::uri::Authority;
 use weir_metadata::properties::{BrokerConfig, keys};
 
-use super::Endpoints;
+/// What is known of an HTTP connection: the client's address, and whether the listener is on loopback.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Endpoints {
+    pub(super) listener_is_loopback: bool,
+    pub(super) peer: IpAddr,
+}
 
 /// Headers by which a proxy reveals that the real client is somewhere else.
 const PROXY_HEADERS: [&str; 5] = ["forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-real-ip"];
@@ -15,27 +20,30 @@ const PROXY_HEADERS: [&str; 5] = ["forwarded", "via", "x-forwarded-for", "x-forw
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Names {
     pub(super) are_shown: bool,
+    /// Whether `/metrics` has series for single topics. Without an authorizer, every client can list the topics anyway.
+    pub(super) are_in_metrics: bool,
 }
 
 impl Names {
     pub(super) fn of(config: &BrokerConfig, headers: &HeaderMap, endpoints: Endpoints) -> Names {
-        let are_shown = match config.get(keys::HTTP_SHOW_NAMES).as_str() {
+        let setting = config.get(keys::HTTP_SHOW_NAMES);
+        let are_shown = match setting.as_str() {
             "always" => true,
-            "loopback" => is_local(headers, endpoints),
+            "loopback" | "metrics" => is_local(headers, endpoints),
             _ => false,
         };
-        Names { are_shown }
+        Names { are_shown, are_in_metrics: are_shown || setting == "metrics" || !config.has_authorizer() }
     }
 
-    /// Returns `name` if the status page may show names to this client, and `None` otherwise.
+    /// Returns `name` if a response may show names to this client, and `None` otherwise.
     pub(super) fn show<T>(self, name: T) -> Option<T> {
         self.are_shown.then_some(name)
     }
-}
 
-/// Whether the status page must always hide names (`http.show.names=never`).
-pub(in crate::http) fn are_never_shown(config: &BrokerConfig) -> bool {
-    config.get(keys::HTTP_SHOW_NAMES) == "never"
+    /// Returns a message that may contain names, or else a text that says where to find it.
+    pub(super) fn reason(self, reason: &str) -> &str {
+        self.show(reason).unwrap_or("hidden by http.show.names; see the broker's log")
+    }
 }
 
 /// A connection from a loopback address is not enough to show names. On a listener that other hosts can reach, the peer may
