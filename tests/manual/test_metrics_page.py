@@ -59,15 +59,18 @@ def with_a_tiered_topic(test):
 
 
 def after_an_eviction(test):
-    server = Weir(test, "eviction", budget="20MiB", overrides={"producer.id.expiration.ms": 1})
+    server = Weir(test, "eviction", budget="20MiB")
     after_some_requests(server)
     client, producer_ids = server.wire(), itertools.count()
 
-    def has_evicted():
-        for producer_id in itertools.islice(producer_ids, 500):
-            equal(client.produce("t", 0, wire.batch([b"a"], producer=(producer_id, 0, 0)))[0], 0, "Produce")
-        return server.metric("weir_producer_evictions_total") > 0
-    wait_until(has_evicted, "a producer entry is evicted")
+    def is_refused():
+        return client.produce("t", 0, wire.batch([b"a"], producer=(next(producer_ids), 0, 0)), acks=1)[0] != 0
+    wait_until(lambda: any(is_refused() for _ in range(500)), "the memory for producers is full")
+    # After a restart, the producers count as idle since the timestamps of their batches, which are an hour old.
+    server.stop()
+    server.start()
+    client = server.wire()
+    wait_until(lambda: not is_refused() and server.metric("weir_producer_evictions_total") > 0, "a producer entry is evicted", pause=0)
     return scrape(server)
 
 

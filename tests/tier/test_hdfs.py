@@ -66,7 +66,7 @@ def test_kerberos_does_not_fall_back(test):
                 "rsm.config.hdfs.kerberos.keytab": realm.keytab("alice")}
     with Tiered(test, store, kerberos) as server:
         small_topic(server.wire(), "t")
-        write(server.wire(), "t", 0, 30)
+        write(server.wire(), "t", 0, 60)
         wait_until(lambda: "SIMPLE authentication is disabled" in str(health(server)), lambda: f"/health names the refusal: {health(server)}")
         equal(list(store.objects()), [], "the objects")
         test.prove("nothing is copied to a NameNode that does not authenticate")
