@@ -29,9 +29,9 @@ os.execvp(sys.argv[2], sys.argv[2:])
 
 
 def write(client, topic, count, size):
-    create(client, topic)
+    create(client, topic, config={"cleanup.policy": "compact"} if topic == "compacted" else None)
     for offset in range(count):
-        equal(client.produce(topic, 0, wire.batch([b"pay 100".ljust(size)])), (0, offset), "Produce")
+        equal(client.produce(topic, 0, frames.batch([b"pay 100".ljust(size)], wire.TIME, key=b"k")), (0, offset), "Produce")
 
 
 def read_to_error(client, topic, offset, end):
@@ -52,7 +52,7 @@ def test_changed_bytes_from_the_disk_are_not_delivered(test):
     client = server.wire()
     # The topic, its batches and their size, the changed batch, and the position of the change in that batch.
     cases = [("tail", 2, 10, 0, 70), ("backlog", 300, 20_000, 250, 70), ("large", 4, 900_000, 2, 800_000), ("offset", 50, 100, 20, 7),
-             ("after-a-lookup", 50, 100, 20, 70)]
+             ("after-a-lookup", 50, 100, 20, 70), ("compacted", 50, 100, 20, 6)]
     for topic, count, size, *_ in cases:
         write(client, topic, count, size)
     time.sleep(0.5)  # The broker trusts the page cache for 200 ms after an append; a longer pause changes nothing.
@@ -67,7 +67,7 @@ def test_changed_bytes_from_the_disk_are_not_delivered(test):
             equal(client.offset_for(topic, 0, 0), (0, 0), "the lookup that loads the segment")
         for _ in range(2):
             equal(read_to_error(client, topic, 0, count), (changed, CORRUPT_MESSAGE), f"the end of {topic}")
-        if topic != "offset":
+        if topic not in ("offset", "compacted"):
             equal(read_to_error(client, topic, changed + 1, count), (count, 0), f"the rest of {topic}")
     test.prove("a consumer gets the batches before and after a changed one, and CORRUPT_MESSAGE for that one")
 

@@ -147,6 +147,8 @@ def test_dead_letters_follow_the_configs_of_their_topic(test):
                 equal(session.acknowledge({0: [(offset, offset, [it])]}), {0: 0}, "the acknowledgement")
         if repair:
             server.said_soon("WARN", f'the dead letter of group "{name}"', "is pending")
+            equal(client.delete_records(name, 0, 1), (0, 1), "DeleteRecords")
+            session.fetch(max_wait_ms=0)
             equal((start_offsets(client, name), "dead_letters" in health(server)["problems"]), ([0], True), "the start offset and /health")
             equal(client.alter(*repair)[0], 0, "the repair")
         wait_until(lambda: start_offsets(client, name) == [len(sent)], "the end of the records")
@@ -158,9 +160,9 @@ def test_dead_letters_follow_the_configs_of_their_topic(test):
             equal((batches.CODECS[batch[22] & 7], bool(batch[22] & 8)), (codec, True), "the codec and the append time")
         count, letters = reject("causes", {}, [(None, REJECT), (None, RELEASE)])
         check(count == 2 and 0 < letters.find(b"rejected by client") < letters.find(b"delivery count exceeded"), letters)
-        count, letters = reject("compacted", {"cleanup.policy": "compact"}, [(b"its key", REJECT)])
-        check(count == 1 and b"its key" in letters, letters)
-        for name, config in ("keyless", {"cleanup.policy": "compact"}), ("small", {"max.message.bytes": 100}), ("closed", dict.fromkeys(DEAD_LETTERS, "false")):
+        count, letters = reject("compacted", {"cleanup.policy": "compact"}, [(None, REJECT), (b"its key", REJECT)])
+        check(count == 2 and b"compacted-0-0" in letters and b"its key" in letters, letters)
+        for name, config in ("small", {"max.message.bytes": 100}), ("closed", dict.fromkeys(DEAD_LETTERS, "false")):
             repair = f"dlq.{name}", DEAD_LETTERS | {"cleanup.policy": "delete", "max.message.bytes": 10_000}
             equal(reject(name, config, [(None, REJECT)], repair)[0], 1, f"dead letters once the {name} topic takes them")
         repair = "dropped", {"errors.deadletterqueue.topic.name": ""}, GROUP_RESOURCE

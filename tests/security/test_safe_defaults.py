@@ -35,9 +35,12 @@ def test_other_users_cannot_read_records_or_credentials(test):
     check("other local users" not in takeover(test, file)[1], "the takeover check warns of private directories")
     for it in directories:
         it.chmod(0o755)
+    (bootstrap := server.data / "bootstrap.checkpoint").touch()
+    bootstrap.chmod(0o644)
     contains(takeover(test, file)[1], "other local users")
     server.start()
     equal(modes(), [0o700, 0o700, 0o600], "the modes of older directories")
+    equal(stat.S_IMODE(bootstrap.stat().st_mode), 0o600, "the mode of the bootstrap records")
     test.prove("new files are private, and startup closes the directories of Kafka and of earlier releases")
 
 
@@ -50,7 +53,7 @@ def test_a_file_keeps_loopback_and_stays_out_of_tmp(test):
     binary = os.open(brokers.BINARY, os.O_RDONLY)
     own = {"prefix": ["unshare", "-m", "sh", "-c", 'mount --bind tmp /tmp && exec "$@"', "sh"], "binary": f"/proc/{os.getpid()}/fd/{binary}"}
     (test.scratch / "tmp").mkdir()
-    contains(str(takeover(test, file.name, code=3, **own)[0]["blockers"]), "./weir-data")
+    contains(str(takeover(test, file.name, code=3, **own)[0]["blockers"]), "weir-data")
     server.data.rename(test.scratch / "tmp/kafka-logs")
     report, defaults = takeover(test, file.name, **own)
     contains(str(report["warnings"]), "/tmp/kafka-logs has data")
@@ -59,6 +62,9 @@ def test_a_file_keeps_loopback_and_stays_out_of_tmp(test):
     check("127.0.0.1" not in takeover(test, file.name, env={"WEIR_DEPLOYMENT": "image"}, **own)[1], "an image listens on loopback")
     (test.scratch / "tmp/kafka-logs").rename(test.scratch / "weir-data")
     equal(takeover(test, file.name, **own)[0]["node"]["node_id"], 1, "the node in ./weir-data")
+    (test.scratch / "elsewhere").mkdir()
+    equal(takeover(test, f"../{file.name}", cwd=test.scratch / "elsewhere", binary=own["binary"],
+                   prefix=[it.replace("bind tmp", "bind ../tmp") for it in own["prefix"]])[0]["node"]["node_id"], 1, "the node, from another directory")
     test.prove("without listeners and log.dirs, a file means loopback and ./weir-data, unless /tmp/kafka-logs has the data")
 
 

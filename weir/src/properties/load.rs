@@ -121,8 +121,8 @@ impl PropertyArguments {
         let mut properties = merged(explicit, variables);
         let mut of_defaults = Vec::new();
         match self.file() {
-            Some(_) => {
-                of_defaults = file_defaults::add(&mut properties).map_err(Failure::misconfiguration)?
+            Some(file) => {
+                of_defaults = file_defaults::add(&mut properties, file).map_err(Failure::misconfiguration)?
             }
             None => add_embedded(&mut properties),
         }

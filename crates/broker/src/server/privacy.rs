@@ -1,7 +1,7 @@
 //! Keeps records and credentials from the other users of the machine.
 //!
-//! A log directory itself keeps its mode, because it may be a mount point or have other content. It holds only offsets and the
-//! names of partitions.
+//! A log directory itself keeps its mode, because it may be a mount point or have other content. Apart from the bootstrap
+//! records, which may have SCRAM keys, its own files hold only offsets and the names of partitions.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -29,15 +29,17 @@ pub fn restrict_umask() {
     rustix::process::umask(Mode::from_raw_mode(!private(!before) & 0o777));
 }
 
-/// The directories of partitions, including that of the metadata log, that other users may enter, each with its mode.
+/// The directories of partitions, including that of the metadata log, and the bootstrap records, if other users may
+/// read them, each with its mode.
 fn public_partitions(config: &BrokerConfig) -> impl Iterator<Item = (PathBuf, u32)> {
     let entries = directories(config).0.into_iter().filter_map(|dir| dir.read_dir().ok()).flatten().flatten();
-    entries
-        .filter(|it| !matches!(parse_dir_name(&it.file_name().to_string_lossy()), DirName::Other))
-        .filter_map(|entry| {
-            let mode = entry.path().metadata().ok().filter(|it| it.is_dir())?.permissions().mode();
-            (mode & OTHERS != 0).then(|| (entry.path(), mode))
-        })
+    let is_secret = |name: &str| {
+        name.starts_with("bootstrap.checkpoint") || !matches!(parse_dir_name(name), DirName::Other)
+    };
+    entries.filter(move |it| is_secret(&it.file_name().to_string_lossy())).filter_map(|entry| {
+        let mode = entry.path().metadata().ok()?.permissions().mode();
+        (mode & OTHERS != 0).then(|| (entry.path(), mode))
+    })
 }
 
 pub(super) fn has_public_partitions(config: &BrokerConfig) -> bool {

@@ -186,13 +186,6 @@ async fn write(
         while letters.add(None, None)? {}
     }
     let last = letters.rest.first_offset - 1;
-    if letters.batch.record_count() == 0 {
-        return Err(format!(
-            "the topic {:?} is compacted, and takes only dead letters with a key",
-            topic.name
-        )
-        .into());
-    }
     let batch = letters.batch.build()?;
     if batch.len() > letters.max_bytes {
         let (name, limit) = (&topic.name, letters.max_bytes);
@@ -257,13 +250,10 @@ struct DeadLetterBatch<'a> {
 
 impl DeadLetterBatch<'_> {
     /// Adds the dead letter for the next offset to the batch. Returns false if no offset is left or the dead letter does not
-    /// fit or lacks a key that it needs. A record that is too large for the dead-letter topic is not copied.
+    /// fit. A record that is too large for the dead-letter topic is not copied.
     fn add(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) -> Result<bool, Failure> {
         let (leader, rest) = (self.leader, self.rest);
-        if rest.first_offset > rest.last_offset
-            || self.size_bytes >= BATCH_BYTES
-            || (self.needs_keys && key.is_none())
-        {
+        if rest.first_offset > rest.last_offset || self.size_bytes >= BATCH_BYTES {
             return Ok(false);
         }
         let [partition, offset, count] =
@@ -278,10 +268,12 @@ impl DeadLetterBatch<'_> {
             ("__dlq.errors.message", self.cause),
         ];
         let headers = headers.map(|(name, value)| (name.as_bytes(), Some(value.as_bytes())));
+        let own_key = self.needs_keys.then(|| format!("{}-{offset}", self.source.name()));
+        let (is_copy, key) = (key.or(value).is_some(), key.or(own_key.as_ref().map(String::as_bytes)));
         let bytes = NewRecord::new(key, value, &headers).max_size_bytes();
         if self.size_bytes + bytes > self.max_bytes && self.batch.record_count() > 0 {
             return Ok(false);
-        } else if self.size_bytes + bytes > self.max_bytes && key.or(value).is_some() {
+        } else if self.size_bytes + bytes > self.max_bytes && is_copy {
             return self.add(None, None);
         }
         // The memory covers the batch builder's growing buffer, the finished batch and the Produce request.

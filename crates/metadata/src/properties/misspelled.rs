@@ -67,7 +67,12 @@ fn corrected(name: &str) -> Option<String> {
         let property = overridden_property(&corrected).filter(|_| is_near)?.name;
         security_properties().any(|it| it == property).then_some(corrected)
     };
-    meant(name).map(str::to_owned).or_else(with_prefix)
+    // These protections are off without their property, so a more distant name counts too.
+    let resembles = |known: &&str| {
+        name.starts_with(*known) || super::suggest::nearest(Scope::Broker, name) == Some(*known)
+    };
+    let distant = || ["authorizer.class.name", CLIENT_AUTH].into_iter().find(resembles);
+    meant(name).map(str::to_owned).or_else(with_prefix).or_else(|| distant().map(str::to_owned))
 }
 
 pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>) {
@@ -76,7 +81,10 @@ pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>) {
         let line = || {
             if let Origin::File(line) = setting.origin { format!(" on line {line}") } else { String::new() }
         };
-        if let Some(right) = corrected(name).filter(|right| written.get(right).is_none()) {
+        let is_off = ["", "false", "none"].iter().any(|it| setting.value.trim().eq_ignore_ascii_case(it));
+        let is_missing =
+            |right: &String| written.get(right).is_none() && (!is_off || right == ALLOW_EVERYONE);
+        if let Some(right) = corrected(name).filter(is_missing) {
             errors.push(MetadataError::Conflict(format!(
                 "{name}{} is not a property, so it would protect nothing; write {right} instead, or remove it",
                 line()
@@ -122,6 +130,9 @@ mod tests {
             ("authoriser.class.name", "authorizer.class.name"),
             ("authorizer.class", "authorizer.class.name"),
             ("AUTHORIZER_CLASS_NAME", "authorizer.class.name"),
+            ("authorization.class.name", "authorizer.class.name"),
+            ("kafka.authorizer.class.name", "authorizer.class.name"),
+            ("ssl.client.authentication", "ssl.client.auth"),
             ("super.user", "super.users"),
             ("ssl.client.aut", "ssl.client.auth"),
             ("create.topics.policy.class.name", "create.topic.policy.class.name"),
@@ -144,6 +155,7 @@ mod tests {
 
     #[test]
     fn other_unknown_names_are_only_ignored() {
+        assert_eq!(errors("ssl.enabled=false\ntls.client.auth=none"), "");
         for name in [
             "num.partitoins",
             "security.protocol",

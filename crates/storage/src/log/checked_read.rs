@@ -46,7 +46,15 @@ impl Log {
             }
             range.file.note_if_uncached(range.position, range.length.into());
             if range.file.unchecked.overlaps(range.position..range.position + u64::from(range.length)) {
-                let segment = self.segment_for(read.base_offset).0;
+                // The batch's own offset may be corrupt, and the requested one may be in a gap of an earlier segment.
+                let (requested, found) = (self.segment_for(offset).0, self.segment_for(read.base_offset).0);
+                let is_in_requested =
+                    || self.place(requested.base_offset).path(LOG_SUFFIX) == range.file.path();
+                let segment = if requested.base_offset != found.base_offset && is_in_requested() {
+                    requested
+                } else {
+                    found
+                };
                 if offset < self.local_start_offset() {
                     return Err(self.out_of_range(offset));
                 }
@@ -81,6 +89,11 @@ impl Log {
         let (file, start, end) = (&range.file, range.position, range.position + u64::from(range.length));
         let disk = self.shared.handles.disk();
         let mut scanner = Scanner::new(disk, file, window, start, segment.size_bytes()).checking();
+        let segment_end = self
+            .segment_for(segment.base_offset)
+            .1
+            .unwrap_or(i64::MAX)
+            .min(self.offsets.written_end().max(self.log_end_offset().get()));
         let mut loaded = if no_wait::is_on() { end } else { start };
         let mut load_to = |position: u64| {
             while loaded < position.min(end) {
@@ -92,6 +105,15 @@ impl Log {
         while position < end.min(start + MAX_CHECKED_BYTES) && damage.is_none() {
             load_to(position + 1);
             let reason = match scanner.next_batch() {
+                // Even a compacted log has ascending offsets within its segment.
+                Ok(Some(StoredBatch { header, .. }))
+                    if header.base_offset < expected || header.base_offset >= segment_end =>
+                {
+                    format!(
+                        "expected an offset from {expected} to below {segment_end}, found {}",
+                        header.base_offset
+                    )
+                }
                 Ok(Some(batch)) if batch.end() <= end => {
                     load_to(batch.end());
                     let is_suspect = file.unchecked.overlaps(batch.position..batch.end());

@@ -124,7 +124,9 @@ impl ShareLeader {
         let next_offset =
             |records: &SharePartition| records.wanted(1, settings).map_or(end, |(first, _)| first.min(end));
         let (version, offset) = (records.version(), next_offset(records));
-        records.skip_to(partition.log_start_offset().get());
+        // A dead letter outlives its record.
+        let pending = records.next_dead_letters().map_or(i64::MAX, |it| it.first_offset);
+        records.skip_to(partition.log_start_offset().get().min(pending));
         let grow = &mut |bytes| charge.cover(purpose, self.fixed_bytes + bytes as u64);
         let result = change(records, Context { now_ms: *changed_ms, grow });
         charge.shrink_to(self.fixed_bytes + records.memory_bytes() as u64);

@@ -13,8 +13,7 @@ const HDFS_FALLBACK: &str = "rsm.config.hdfs.conf.ipc.client.fallback-to-simple-
 pub(super) fn list(config: &BrokerConfig, image: &MetadataImage, report: &mut Report) {
     if config.written().get("listeners").is_some_and(|it| it.origin == Origin::Embedded) {
         let text = "listeners is not set, so weir listens only on 127.0.0.1; for all interfaces, write listeners=PLAINTEXT://:9092";
-        let is_needed = config.is_cluster_member() || config.written().get("advertised.listeners").is_some();
-        if is_needed { report.block(ID, text) } else { report.warn(ID, text) }
+        report.warn(ID, text);
     }
     if privacy::has_public_partitions(config) {
         report.warn(
