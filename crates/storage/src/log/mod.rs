@@ -270,7 +270,7 @@ impl Log {
         if config.compact {
             self.integrity.mark_compacted();
         }
-        self.unsynced.follow_config(&config);
+        self.unsynced.set_flush_messages(config.flush_messages);
         *self.config.write() = config;
     }
 

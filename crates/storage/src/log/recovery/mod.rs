@@ -170,7 +170,7 @@ impl Log {
             origin,
             recovered_end: if options.clean { -1 } else { loaded.log_end },
         });
-        log.unsynced.follow_config(&log.config());
+        log.unsynced.set_flush_messages(log.config().flush_messages);
         log.set_only_copy(!is_replicated);
         log.flush_recovered(options.now_ms);
         Ok(log)

@@ -3,7 +3,6 @@
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
-use crate::config::LogConfig;
 use crate::error::StorageError;
 use crate::sync::rank::{self, Held, SYNC_TURN};
 use crate::sync::{AtomicBool, AtomicI64, AtomicU64, Condvar, Mutex};
@@ -105,8 +104,8 @@ impl Unsynced {
     }
 
     /// `flush.messages=1` counts as unset here, so that a change between the two releases no batch that awaits a sync.
-    pub(in crate::log) fn follow_config(&self, config: &LogConfig) {
-        self.syncs_only_copy.store(config.flush_messages.is_none_or(|most| most <= 1), Ordering::Release);
+    pub(in crate::log) fn set_flush_messages(&self, flush_messages: Option<i64>) {
+        self.syncs_only_copy.store(flush_messages.is_none_or(|most| most <= 1), Ordering::Release);
     }
 
     /// The offset from which records must not be acknowledged before a sync, if there is one. Load the log end before this.
