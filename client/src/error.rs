@@ -99,7 +99,7 @@ pub enum Error {
         message: Option<String>,
         /// The topic that a consumer's request failed for.
         topic: Option<Arc<str>>,
-        /// Set only for the Java binding. Not part of the stable API.
+        /// Set where the code's usual handling does not apply. Not part of the stable API.
         #[doc(hidden)]
         handling: Option<Handling>,
     },

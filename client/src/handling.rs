@@ -1,6 +1,6 @@
 //! How Java's consumer handles each error code of each response, for the binding that replaces it.
 //!
-//! Elsewhere the client retries a code if Kafka classifies it as retriable, and reports any other. Java's consumer instead has a
+//! Except in a fetch, the other consumers retry a code if Kafka classifies it as retriable, and report any other. Java's has a
 //! list of expected codes for each response. It does follow the general rule for FindCoordinator, and it reports no error of
 //! Heartbeat or LeaveGroup except a fenced instance.
 
@@ -41,6 +41,16 @@ impl Error {
     pub(crate) fn handled_as_in_java(mut self, response: Response, protocol: GroupProtocol) -> Self {
         if let Self::Broker { code, handling, .. } = &mut self {
             *handling = handling_of(response, *code, protocol == GroupProtocol::Classic);
+        }
+        self
+    }
+
+    /// Makes the error of a fetched partition final if Java's consumer throws it, although Kafka classifies it as retriable.
+    pub(crate) fn reported_if_java_does(mut self) -> Self {
+        if let Self::Broker { code, handling, .. } = &mut self
+            && of_fetched_partition(*code) != Some(Handling::Retry)
+        {
+            *handling = Some(Handling::Fail);
         }
         self
     }

@@ -74,6 +74,12 @@ impl Admin {
         Ok(Self { cluster: Cluster::new(config)? })
     }
 
+    /// Sends the next calls to another broker, in case the present one has old metadata. Not part of the stable API.
+    #[doc(hidden)]
+    pub fn ask_another_broker(&self) {
+        self.cluster.doubt_metadata();
+    }
+
     /// Retries `attempt` on retriable errors. A missing topic is not retried, although a consumer or producer would wait for
     /// it.
     async fn retry<T, F: Future<Output = Result<T>>>(
@@ -101,7 +107,7 @@ impl Admin {
                 }
             }
         };
-        retry(self.cluster.config(), operation, attempt).await?
+        retry(&self.cluster, operation, attempt).await?
     }
 
     /// Requests the metadata of `topics`, or of all topics if it is `None`. The topics in the response are not cached.

@@ -65,7 +65,7 @@ impl<K: Ord + Clone, T> Outcomes<K, T> {
             // Any retriable error asks for another round. Each item gets its own error below.
             if self.pending().is_empty() { Ok(()) } else { Err(timeout(String::new(), None)) }
         };
-        let _ = retry(config, "some items of a call", round).await;
+        let _ = retry(&admin.cluster, "some items of a call", round).await;
         let latest = std::mem::take(&mut *self.latest.lock());
         let conclude = |(item, outcome): (K, Option<Result<T>>)| {
             let outcome = match outcome {

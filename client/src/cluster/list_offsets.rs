@@ -45,7 +45,7 @@ impl Cluster {
         isolation: IsolationLevel,
     ) -> Result<BTreeMap<TopicPartition, ListedOffset>> {
         let topics: BTreeSet<_> = wanted.keys().map(|partition| partition.topic.clone()).collect();
-        retry(self.config(), "listing offsets", || async {
+        retry(self, "listing offsets", || async {
             let metadata = self.refresh(&topics, false).await?;
             let mut by_leader: BTreeMap<&Address, Vec<Lookup>> = BTreeMap::new();
             for (partition, spec) in &wanted {

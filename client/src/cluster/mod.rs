@@ -5,6 +5,7 @@
 
 mod activity;
 mod bootstrap;
+mod choice;
 mod identity;
 mod info;
 mod list_offsets;
@@ -21,12 +22,15 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
-use weir_protocol::messages::{ErrorCode, FindCoordinatorRequest, MetadataRequest, MetadataRequestTopic};
+use weir_protocol::messages::{
+    ErrorCode, FindCoordinatorRequest, MetadataRequest, MetadataRequestTopic, MetadataResponse,
+};
 use weir_rpc::Options;
 pub(crate) use weir_rpc::{Address, Connection, Request, address_of};
 
 pub use self::activity::{Activity, Connections, Measure, Statistics, Subject};
 pub(crate) use self::bootstrap::parse_bootstrap;
+use self::choice::Choice;
 use self::identity::ClusterId;
 pub use self::info::{BrokerInfo, ClusterInfo, PartitionInfo, TopicInfo};
 pub(crate) use self::metadata::{Leadership, Metadata};
@@ -57,8 +61,7 @@ struct Inner {
     id: ClusterId,
     metadata: Mutex<Arc<Metadata>>,
     idle: Mutex<HashMap<Address, Vec<Connection>>>,
-    /// The broker that last responded to a request that any broker can serve.
-    preferred: Mutex<Option<Address>>,
+    choice: Mutex<Choice>,
     /// The broker addresses for which a warning was logged within the last [`WARNING_INTERVAL`].
     warned: Mutex<HashMap<Address, Instant>>,
     /// The group protocol of the Java consumer that this client replaces, if it replaces one.
@@ -86,7 +89,7 @@ impl Cluster {
             id: ClusterId::default(),
             metadata: Mutex::default(),
             idle: Mutex::default(),
-            preferred: Mutex::default(),
+            choice: Mutex::default(),
             warned: Mutex::default(),
             java_protocol: OnceLock::new(),
         })))
@@ -177,12 +180,18 @@ impl Cluster {
         // This check of the cluster id can fail only on a connection that was opened before the client knew its cluster.
         self.0.id.check(response.cluster_id.as_deref(), &address).inspect_err(|_| self.close_idle())?;
         if response.brokers.is_empty() {
-            self.0.preferred.lock().take();
+            self.doubt_metadata();
             let message = Some("the cluster has no active broker".to_owned());
             return Err(Error::broker("loading metadata", ErrorCode::LEADER_NOT_AVAILABLE, message));
         }
+        let (response, version) =
+            self.ask_leader_if_replaced(&request, &address, &response).await.unwrap_or((response, version));
         let mut current = self.0.metadata.lock();
-        *current = Arc::new(current.updated(response, version, is_complete));
+        let (updated, is_outdated) = current.updated(response, version, is_complete);
+        *current = Arc::new(updated);
+        if is_outdated {
+            self.doubt_metadata();
+        }
         self.0.activity.name_nodes(&current.brokers);
         let is_known = |address: &Address| {
             current.brokers.values().chain(&self.0.bootstrap).any(|known| known == address)
@@ -191,11 +200,49 @@ impl Cluster {
         Ok(current.clone())
     }
 
+    /// Nothing in a response tells whether a topic was deleted or replaced, or whether the broker has yet to learn of it. If
+    /// `response` lacks a known topic, this returns the response of one of that topic's leaders, with its version.
+    async fn ask_leader_if_replaced(
+        &self,
+        request: &MetadataRequest,
+        asked: &Address,
+        response: &MetadataResponse,
+    ) -> Option<(MetadataResponse, i16)> {
+        let known = self.metadata();
+        let leader = known.leader_of_replaced_topic(response, request.topics.is_none(), asked)?;
+        let mut version = 0;
+        let build = |negotiated| {
+            version = negotiated;
+            MetadataRequest { allow_auto_topic_creation: false, ..request.clone() }
+        };
+        let second = Box::pin(self.call_within(leader, self.0.config.connect_timeout, build)).await.ok()?;
+        (!second.brokers.is_empty()).then_some((second, version))
+    }
+
+    /// Sends the next request for metadata or for a coordinator to another broker. Call it after an error that old metadata
+    /// can cause, and before a periodic refresh.
+    pub(crate) fn doubt_metadata(&self) {
+        self.0.choice.lock().doubt();
+    }
+
+    /// Notes that a request to the broker got no response, so that other brokers are asked for metadata first.
+    pub(crate) fn note_failure(&self, address: &Address) {
+        self.0.choice.lock().note_failure(address, Instant::now());
+    }
+
+    /// Changes the cached metadata by what a Fetch or Produce response says of a new leader (KIP-951).
+    pub(crate) fn amend(&self, change: impl FnOnce(&mut Metadata)) -> Arc<Metadata> {
+        let mut current = self.0.metadata.lock();
+        change(Arc::make_mut(&mut current));
+        current.clone()
+    }
+
     pub(crate) async fn find_coordinator(&self, kind: CoordinatorKind, key: &str) -> Result<Address> {
         let request =
             FindCoordinatorRequest { key: key.to_owned(), key_type: kind as i8, ..Default::default() };
         let response = self.call_any(|_| request.clone()).await?;
         if !response.error_code.is_ok() {
+            self.doubt_metadata();
             let context = format!("finding the coordinator of {key:?}");
             return Err(Error::broker(context, response.error_code, response.error_message));
         }
@@ -226,6 +273,7 @@ impl Cluster {
     /// Logs a rate-limited warning. Callers retry quietly, so only this warning distinguishes an unreachable
     /// broker from an idle one.
     fn warn_unreachable(&self, address: &Address, error: &Error) {
+        self.note_failure(address);
         let mut warned = self.0.warned.lock();
         warned.retain(|_, at| at.elapsed() < WARNING_INTERVAL);
         if !error.is_retriable() || warned.contains_key(address) {
@@ -326,7 +374,7 @@ impl Cluster {
         for address in self.candidates() {
             match self.call(&address, &mut build).await {
                 Ok(response) => {
-                    *self.0.preferred.lock() = Some(address.clone());
+                    self.0.choice.lock().prefer(&address);
                     return Ok((address, response));
                 }
                 Err(
@@ -334,6 +382,7 @@ impl Cluster {
                 ) => return Err(error),
                 Err(error) => {
                     tracing::debug!(%error, "trying another broker");
+                    self.note_failure(&address);
                     bootstrap_failures.extend(self.0.bootstrap.contains(&address).then(|| error.clone()));
                     failure = Some(error);
                 }
@@ -346,19 +395,10 @@ impl Cluster {
         Err(failure.unwrap_or(Error::Closed))
     }
 
-    /// The brokers to try, in order. The preferred broker is cleared here, so that if a call is cancelled because that
-    /// broker hangs, the next call starts elsewhere.
     fn candidates(&self) -> Vec<Address> {
         let mut brokers: Vec<_> = self.metadata().brokers.values().cloned().collect();
         fastrand::shuffle(&mut brokers);
-        let preferred = self.0.preferred.lock().take();
-        let mut candidates = Vec::new();
-        for address in preferred.into_iter().chain(brokers).chain(self.0.bootstrap.iter().cloned()) {
-            if !candidates.contains(&address) {
-                candidates.push(address);
-            }
-        }
-        candidates
+        self.0.choice.lock().candidates(brokers, &self.0.bootstrap, Instant::now())
     }
 
     pub(crate) fn close_idle(&self) {

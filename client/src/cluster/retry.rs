@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
+use super::Cluster;
 use crate::{ClientConfig, Error, Result};
 
 #[derive(Debug, Clone)]
@@ -51,12 +52,14 @@ pub(crate) fn deadline(timeout: Duration) -> Instant {
     Instant::now() + timeout.min(Duration::from_secs(1 << 30))
 }
 
-/// Repeats `attempt` while it fails with a retriable error, for up to `default.api.timeout.ms`.
+/// Repeats `attempt` while it fails with a retriable error, for up to `default.api.timeout.ms`. Each attempt gets its metadata
+/// from another broker.
 pub(crate) async fn retry<T, F: Future<Output = Result<T>>>(
-    config: &ClientConfig,
+    cluster: &Cluster,
     operation: &str,
     mut attempt: impl FnMut() -> F,
 ) -> Result<T> {
+    let config = cluster.config();
     let mut backoff = Backoff::new(config);
     let mut last = None;
     let attempts = async {
@@ -64,6 +67,7 @@ pub(crate) async fn retry<T, F: Future<Output = Result<T>>>(
             match attempt().await {
                 Err(error) if error.is_retriable() => {
                     tracing::debug!(%error, "retrying {operation}");
+                    cluster.doubt_metadata();
                     last = Some(error);
                 }
                 result => return result,

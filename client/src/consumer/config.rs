@@ -76,10 +76,12 @@ options! {
         "fetch.max.wait.ms" fetch_max_wait: Duration = Duration::from_millis(500),
         /// Whether each batch's checksum is verified. Default: true.
         "check.crcs" check_crcs: bool = true,
-        /// Which records of transactions are delivered. Default: [`IsolationLevel::ReadUncommitted`].
-        "isolation.level" isolation_level: IsolationLevel = IsolationLevel::ReadUncommitted,
-        /// Where to start without a valid position. Default: [`OffsetReset::Latest`].
-        "auto.offset.reset" auto_offset_reset: OffsetReset = OffsetReset::Latest,
+        /// Which records of transactions are delivered. Default: [`IsolationLevel::ReadCommitted`].
+        "isolation.level" isolation_level: IsolationLevel = IsolationLevel::ReadCommitted,
+        /// Where to start without a valid position. By default, a consumer starts at the end of a topic in which its group
+        /// has no offset, and skips nothing after that: it reads a new partition, or one whose position is out of range, from
+        /// the oldest record.
+        "auto.offset.reset" auto_offset_reset: Option<OffsetReset> [OffsetReset] = None,
         /// The client's rack, which lets brokers redirect fetches to a nearby follower (KIP-392). Default: none.
         "client.rack" client_rack: Option<String> [String] = None,
         /// Whether brokers may create a topic that is subscribed to or assigned. Default: false.

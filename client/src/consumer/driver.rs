@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::assignment::Lookups;
 use super::fetch;
+use super::handle::ConsumerHandle;
 use super::lookups::{self, Target};
 use super::partition::{Partition, Phase};
 use super::shared::Shared;
@@ -17,6 +18,9 @@ use crate::group::Group;
 use crate::origin::inherit;
 
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(1);
+/// How long requests may fail before a warning names the error. An ordinary change of a leader or a coordinator takes less.
+const STALL_WARNING_DELAY: Duration = Duration::from_secs(5);
+const STALL_WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) struct Driver {
     shared: Arc<Shared>,
@@ -32,6 +36,8 @@ pub(super) struct Driver {
     housekeeping_at: Instant,
     /// The number of polls that the application had made at the last periodic cleanup.
     polls: u64,
+    /// While requests fail: since when, and when the next warning is due.
+    stall: Option<(Instant, Instant)>,
 }
 
 /// The requests that the consumer must now send for its partitions: committed offset lookups, offset resets, position
@@ -58,6 +64,7 @@ impl Driver {
             metadata_expires: now,
             housekeeping_at: now,
             polls: 0,
+            stall: None,
         }
     }
 
@@ -72,6 +79,7 @@ impl Driver {
             let now = Instant::now();
             if now >= self.housekeeping_at {
                 self.housekeep(now);
+                self.warn_of_stall(now);
             }
             let mut wake_at = self.housekeeping_at;
             self.refresh_metadata(now, &mut wake_at);
@@ -119,6 +127,23 @@ impl Driver {
         self.shared.account.pool.trim(HOUSEKEEPING_INTERVAL);
     }
 
+    /// Retriable errors reach no poll, so only this warning distinguishes them from an idle topic.
+    fn warn_of_stall(&mut self, now: Instant) {
+        let handle = ConsumerHandle { shared: self.shared.clone(), group: self.group.clone() };
+        let Some(error) = handle.status().error.filter(crate::Error::is_retriable) else {
+            self.stall = None;
+            return;
+        };
+        let (since, warn_at) = self.stall.get_or_insert((now, now + STALL_WARNING_DELAY));
+        if now >= *warn_at {
+            tracing::warn!(
+                "{error}; requests have failed for {} s, and are retried",
+                (now - *since).as_secs()
+            );
+            *warn_at = now + STALL_WARNING_INTERVAL;
+        }
+    }
+
     fn refresh_metadata(&mut self, now: Instant, wake_at: &mut Instant) {
         if self.refresh.as_ref().is_some_and(|task| !task.is_finished()) {
             return;
@@ -138,6 +163,8 @@ impl Driver {
         } else if now < self.refresh_after {
             *wake_at = self.refresh_after.min(*wake_at);
             return;
+        } else {
+            self.shared.cluster.doubt_metadata();
         }
         assignment.is_metadata_stale = false;
         let topics: BTreeSet<_> = assignment.partitions.keys().map(|id| id.topic.clone()).collect();

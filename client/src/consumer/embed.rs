@@ -456,7 +456,7 @@ impl Control {
     pub async fn cluster_info(&self, topics: Option<&[String]>) -> Result<ClusterInfo> {
         let (cluster, config) = (&self.shared.cluster, &self.shared.config);
         let auto_create = config.allow_auto_create_topics && topics.is_some();
-        retry(&config.client, "loading metadata", || cluster.info(topics, auto_create)).await
+        retry(cluster, "loading metadata", || cluster.info(topics, auto_create)).await
     }
 
     /// Replaces the `sasl.username` and `sasl.password` that the consumer uses for its future SASL logins.

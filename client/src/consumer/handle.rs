@@ -168,8 +168,15 @@ impl ConsumerHandle {
         let (cluster, name) = (&self.shared.cluster, Arc::<str>::from(topic));
         let auto_create = self.shared.config.allow_auto_create_topics;
         let context = || format!("describing topic {topic:?}");
-        let (error, count) = retry(cluster.config(), &context(), || async {
-            let metadata = cluster.refresh([&name], auto_create).await?;
+        let (error, count) = retry(cluster, &context(), || async {
+            let mut metadata = cluster.refresh([&name], auto_create).await?;
+            // One broker may have yet to learn of the topic.
+            if metadata.brokers.len() > 1
+                && metadata.topics.get(topic).is_none_or(|it| it.partitions.is_empty())
+            {
+                cluster.doubt_metadata();
+                metadata = cluster.refresh([&name], auto_create).await?;
+            }
             let found = metadata.topics.get(topic).map(|topic| (topic.error, topic.partitions.len()));
             match found.unwrap_or((ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, 0)) {
                 found @ (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, _) if !auto_create => Ok(found),

@@ -60,21 +60,42 @@ fn apply<T>(
 
 pub(super) async fn committed(shared: Arc<Shared>, group: Option<Group>, targets: Vec<Target>) {
     let ids: Vec<_> = targets.iter().map(|target| target.id.clone()).collect();
-    let offsets = match group {
-        Some(group) => group.committed(&ids).await,
-        None => Ok(BTreeMap::new()),
-    };
-    let results = offsets.map(|mut offsets| ids.iter().map(|id| Ok(offsets.remove(id))).collect());
-    apply(&shared, &targets, results, |assignment, Target { id, .. }, committed| match committed {
-        Some(committed) => {
-            assignment
-                .seek(id, Position { offset: committed.offset, epoch: committed.leader_epoch.unwrap_or(-1) });
+    let results = starts(&shared, group, &ids).await.map(|starts| starts.into_iter().map(Ok).collect());
+    apply(&shared, &targets, results, |assignment, Target { id, .. }, start| match start {
+        Start::Committed(position) => {
+            assignment.seek(id, position);
             if shared.cluster.follows_java() {
                 assignment.verify(id);
             }
         }
-        None => assignment.reset(id, Error::NoOffset(id.clone())),
+        Start::End => assignment.seek_to(id, OffsetSpec::Latest),
+        Start::Reset => assignment.reset(id, Error::NoOffset(id.clone())),
     });
+}
+
+/// Where a newly assigned partition starts.
+enum Start {
+    Committed(Position),
+    /// `auto.offset.reset` is unset, and nothing shows that the group has read the topic before.
+    End,
+    Reset,
+}
+
+async fn starts(shared: &Shared, group: Option<Group>, ids: &[TopicPartition]) -> Result<Vec<Start>> {
+    let is_unset = shared.config.auto_offset_reset.is_none();
+    let (mut offsets, mut new) = (BTreeMap::new(), BTreeSet::new());
+    if let Some(group) = group {
+        offsets = group.committed(ids).await?;
+        if is_unset && ids.iter().any(|id| !offsets.contains_key(id)) {
+            new.extend(group.new_partitions(ids).await?);
+        }
+    }
+    let start = |id| match offsets.get(id) {
+        Some(it) => Start::Committed(Position { offset: it.offset, epoch: it.leader_epoch.unwrap_or(-1) }),
+        None if is_unset && !new.contains(id) => Start::End,
+        None => Start::Reset,
+    };
+    Ok(ids.iter().map(start).collect())
 }
 
 pub(super) async fn reset(shared: Arc<Shared>, leader: Address, targets: Vec<Target>) {

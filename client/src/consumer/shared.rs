@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::assignment::Assignment;
 use super::caller::Caller;
-use super::config::ConsumerConfig;
+use super::config::{ConsumerConfig, OffsetReset};
 use super::decode::Position;
 use super::memory::{Account, MemoryPool};
 use super::partition::Partition;
@@ -66,8 +66,11 @@ pub(super) struct State {
 
 impl Shared {
     pub(super) fn new(config: ConsumerConfig, cluster: Cluster, pool: MemoryPool) -> Arc<Self> {
-        let assignment =
-            Assignment::new(config.auto_offset_reset, Backoff::new(&config.client), pool.clone());
+        let assignment = Assignment::new(
+            config.auto_offset_reset.unwrap_or(OffsetReset::Earliest),
+            Backoff::new(&config.client),
+            pool.clone(),
+        );
         let idle_since = Some(Instant::now());
         let state = State {
             assignment,

@@ -46,8 +46,9 @@ impl Coordinator {
         self.address.borrow().is_some()
     }
 
-    /// Forgets the coordinator's address, so that the next request looks it up again.
+    /// Forgets the coordinator's address, so that the next request looks it up again, at another broker.
     pub(super) fn forget(&self) {
+        self.cluster.doubt_metadata();
         self.address.send_replace(None);
     }
 
@@ -108,6 +109,15 @@ impl Coordinator {
     ) -> Result<()> {
         self.check(code, action, message).map_err(|error| self.cluster.interpret(response, error))
     }
+}
+
+/// Whether `error` says that the group has no working coordinator. No other member can be given this member's partitions then, and
+/// the next coordinator starts all sessions anew, so such a response extends the session.
+pub(super) fn is_unattended(error: &Error) -> bool {
+    matches!(
+        error.code(),
+        Some(ErrorCode::COORDINATOR_NOT_AVAILABLE | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
+    )
 }
 
 fn hint(code: ErrorCode) -> Option<&'static str> {

@@ -16,6 +16,7 @@ use weir_protocol::messages::{
 };
 use weir_protocol::wire::Uuid;
 
+use super::coordinator::is_unattended;
 use super::failures::is_failed_login;
 use super::heartbeats::Heartbeats;
 use super::shared::{End, Partitions, Shared};
@@ -153,6 +154,9 @@ async fn beat(
             Ok(response) => response,
             Err(error) if error.is_retriable() => {
                 tracing::debug!(%error, "a heartbeat failed");
+                if is_unattended(&error) {
+                    expiry = next_expiry;
+                }
                 pause = backoff.next_delay();
                 continue;
             }

@@ -44,7 +44,7 @@ pub(super) async fn fetch_from(
         return Ok(Offsets::new());
     }
     let attempt = || fetch_once(coordinator, partitions, require_stable);
-    retry(coordinator.cluster.config(), "fetching committed offsets", attempt).await
+    retry(&coordinator.cluster, "fetching committed offsets", attempt).await
 }
 
 async fn fetch_once(

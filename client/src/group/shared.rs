@@ -25,6 +25,8 @@ pub(super) struct Shared {
     pub(super) membership: watch::Sender<Membership>,
     pub(super) commits: Commits,
     pub(super) join_failures: ReportOnce,
+    /// The topics of the subscription that existed when it was first resolved.
+    pub(super) first_topics: parking_lot::Mutex<Option<Topics>>,
 }
 
 /// Why the consumer's membership in its group ended.
@@ -105,6 +107,7 @@ impl Shared {
     ) -> Self {
         Self {
             coordinator: Coordinator::new(&cluster, &settings.group_id),
+            first_topics: parking_lot::Mutex::default(),
             cluster,
             settings,
             member,

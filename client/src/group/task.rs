@@ -143,7 +143,7 @@ pub(super) async fn leave(shared: &Shared, reason: &str) {
     let limit = LEAVE_TIMEOUT.min(config.request_timeout);
     let attempts = async {
         if !shared.is_hosted() {
-            return retry(config, "leaving the group", attempt).await;
+            return retry(&shared.cluster, "leaving the group", attempt).await;
         }
         // Try to leave the group at most twice, because Java and librdkafka do not wait for a coordinator either. The second
         // attempt finds a coordinator that has moved.

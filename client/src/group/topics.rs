@@ -61,7 +61,7 @@ impl TopicWatch {
                 self.shared.until(|intent| intent.selector.is_some() && intent.selector != self.selector);
             tokio::select! {
                 () = resubscribed => {}
-                () = sleep_until(self.next_load) => {}
+                () = sleep_until(self.next_load) => self.shared.cluster.doubt_metadata(),
             }
             match self.load().await {
                 Ok(()) => return,
@@ -136,6 +136,9 @@ impl TopicWatch {
         }
         if *shared.membership.borrow().topics != subscribed {
             shared.membership.send_modify(|membership| membership.topics = Arc::new(subscribed.clone()));
+        }
+        if self.selector.as_ref() != Some(&selector) {
+            *shared.first_topics.lock() = Some(self.counts.keys().cloned().collect());
         }
         (self.selector, self.subscribed) = (Some(selector), subscribed);
         Ok(())

@@ -381,7 +381,7 @@ impl Accumulator {
             if let Response::Failed(error) | Response::NotSent(error) = &response
                 && error.code().is_none_or(ErrorCode::is_invalid_metadata)
             {
-                topic.is_stale = true;
+                (topic.is_stale, topic.partitions[key.partition].is_leader_named) = (true, false);
                 self.signals.refresher.notify_one();
             }
             let (queue, sent_bytes) =

@@ -1,4 +1,8 @@
 //! The requests for a producer id and those to the transaction coordinator.
+//!
+//! No request names its transaction, so one that arrives late would act on the next. Each transaction therefore has an epoch of
+//! its own. With KIP-890, the response to EndTxn has the next one. Otherwise InitProducerId precedes the next transaction.
+//! Before Kafka 2.5, that request could fence a newer producer, so it is sent only right after a failure or a repeated EndTxn.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -6,13 +10,16 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use weir_protocol::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, ApiKey, ApiVersionsRequest,
-    EndTxnRequest, InitProducerIdRequest, InitProducerIdResponse, TxnOffsetCommitRequest,
-    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+    EndTxnRequest, EndTxnResponse, InitProducerIdRequest, InitProducerIdResponse, TxnOffsetCommitRequest,
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponse,
 };
 
+use weir_rpc::InVersions;
+
 use super::Shared;
+use super::link::ADDING_VERSION;
 use super::queue::Identity;
-use super::transaction::Phase;
+use super::transaction::{Phase, Transaction};
 use crate::cluster::{Address, CoordinatorKind, Request, retry};
 use crate::config::millis;
 use crate::error::check;
@@ -22,6 +29,11 @@ use crate::{Error, ErrorCode, GroupMetadata, Offsets, Result};
 /// The pauses before the first retries of a request while the coordinator still writes the markers of the previous
 /// transaction. That usually takes a few milliseconds, far less than `retry.backoff.ms`.
 const CONCURRENT_TRANSACTION_PAUSES_MS: [u64; 5] = [2, 4, 8, 16, 32];
+
+/// An EndTxn or TxnOffsetCommit request of version 2 of the transaction protocol.
+type OfV2<R> = InVersions<R, 5, 5>;
+/// A TxnOffsetCommit request with the member's id and generation (KIP-447).
+type OfMember = InVersions<TxnOffsetCommitRequest, 3, 3>;
 
 #[derive(Debug, Default)]
 pub(super) struct Coordinator {
@@ -66,8 +78,8 @@ impl Shared {
         let _operation = self.coordinator.operation.lock().await;
         self.state.lock().transaction()?;
         if !self.coordinator.is_initialized.load(Ordering::Acquire) {
-            retry(self.cluster.config(), "initializing transactions", || self.check_supports_transactions())
-                .await?;
+            let uses_v2 = retry(&self.cluster, "initializing transactions", || self.supports_v2()).await?;
+            self.state.lock().transaction()?.uses_v2 = uses_v2;
             self.new_epoch().await?;
             self.coordinator.is_initialized.store(true, Ordering::Release);
         }
@@ -119,8 +131,22 @@ impl Shared {
         self.advance(|phase| {
             matches!(phase, Phase::Flushing | Phase::Committing).then_some(Phase::Committing)
         })?;
-        self.end_transaction(true).await.map_err(|error| self.fail_unless_retriable(error))?;
-        self.state.lock().transaction()?.finish();
+        match self.end_transaction(true).await {
+            Err(error) if error.code() == Some(ErrorCode::TRANSACTION_ABORTABLE) => {
+                self.advance(|_| Some(Phase::Flushing))?;
+                return Err(self.fail_by_coordinator(error));
+            }
+            result => result.map_err(|error| self.fail_unless_retriable(error))?,
+        }
+        let cannot_wait = |it: &mut Transaction| it.needs_new_epoch && it.is_started && !it.supports_bump;
+        let renews_now = self.state.lock().transaction().map(cannot_wait)?;
+        let renewed = if renews_now { self.new_epoch().await } else { Ok(()) };
+        let mut state = self.state.lock();
+        state.transaction()?.finish();
+        // The transaction is committed, even if the producer cannot begin another.
+        if let Err(error) = renewed {
+            state.fail_producer(error);
+        }
         Ok(())
     }
 
@@ -150,16 +176,17 @@ impl Shared {
     }
 
     async fn end_aborted(&self) -> Result<()> {
-        let (is_started, supports_bump) = {
+        let (is_started, is_confirmed, supports_bump) = {
             let mut state = self.state.lock();
             let has_gap = state.has_gap();
             let transaction = state.transaction()?;
             transaction.needs_new_epoch |= has_gap;
-            (transaction.is_started, transaction.supports_bump)
+            (transaction.is_started, transaction.is_confirmed, transaction.supports_bump)
         };
         match self.end_transaction(false).await {
-            // INVALID_TXN_STATE is ignored on an abort: it means that the coordinator never started this transaction.
-            Err(Error::Broker { code: ErrorCode::INVALID_TXN_STATE, .. }) => {}
+            // The coordinator never started this transaction, and nothing was sent in it. After a confirmation, the same code
+            // can mean that the transaction was committed.
+            Err(Error::Broker { code: ErrorCode::INVALID_TXN_STATE, .. }) if !is_confirmed => {}
             result => result?,
         }
         let needs_new_epoch = {
@@ -201,7 +228,10 @@ impl Shared {
             group_id: group_id.clone(),
             ..Default::default()
         };
-        self.call(None, |_| request.clone(), |response| check(response.error_code, context)).await?;
+        if !self.uses_v2() {
+            self.call(None, |_| request.clone(), |response| check(response.error_code, context)).await?;
+        }
+        self.state.lock().transaction()?.confirm(&[]);
         let partitions = offsets.iter().map(|(partition, offset)| {
             let entry = TxnOffsetCommitRequestPartition {
                 partition_index: partition.partition,
@@ -219,19 +249,13 @@ impl Shared {
             group_id: group_id.clone(),
             producer_id,
             producer_epoch,
+            generation_id_or_member_epoch: group.generation_id,
+            member_id: group.member_id.clone(),
+            group_instance_id: group.group_instance_id.clone(),
             topics: by_topic(partitions).into_iter().map(topic).collect(),
             ..Default::default()
         };
-        let build = |version| match version {
-            ..3 => request.clone(),
-            _ => TxnOffsetCommitRequest {
-                generation_id_or_member_epoch: group.generation_id,
-                member_id: group.member_id.clone(),
-                group_instance_id: group.group_instance_id.clone(),
-                ..request.clone()
-            },
-        };
-        self.call(Some(group_id), build, |response| {
+        let read = |response: TxnOffsetCommitResponse| {
             let results = response.topics.iter().flat_map(|topic| {
                 topic
                     .partitions
@@ -241,8 +265,22 @@ impl Shared {
             check_partitions(results, offsets.len(), |partition| {
                 format!("committing the offset of {partition} for group {group_id:?} in the transaction")
             })
-        })
-        .await
+        };
+        if self.uses_v2() {
+            self.call(Some(group_id), |_| -> OfV2<_> { InVersions(&request) }, read).await
+        } else if *group == GroupMetadata::new(group_id) {
+            self.call(Some(group_id), |_| &request, read).await
+        } else {
+            let result =
+                self.call(Some(group_id), |_| -> OfMember { InVersions(request.clone()) }, read).await;
+            result.map_err(|error| match error {
+                Error::Unsupported(reason) => Error::Unsupported(format!(
+                    "{reason}; before Kafka 2.5, a transaction cannot fence a group's member, so pass GroupMetadata::new and \
+                     give each input partition its own transactional.id"
+                )),
+                error => error,
+            })
+        }
     }
 
     async fn add_partitions(&self) -> Result<()> {
@@ -255,6 +293,9 @@ impl Shared {
             return Ok(());
         }
         let identity = self.start().await?;
+        if self.uses_v2() {
+            return self.state.lock().transaction().map(|transaction| transaction.confirm(&keys));
+        }
         let topic = |(name, partitions)| AddPartitionsToTxnTopic { name, partitions, ..Default::default() };
         let request = AddPartitionsToTxnRequest {
             v3_and_below_transactional_id: self.transactional_id().to_owned(),
@@ -291,9 +332,7 @@ impl Shared {
     /// Returns the producer id and epoch for a request that may start the transaction at the coordinator. It must be called
     /// before each such request.
     async fn start(&self) -> Result<Identity> {
-        let can_renew = |open: &super::transaction::Transaction| {
-            open.needs_new_epoch && open.supports_bump && !open.is_started
-        };
+        let can_renew = |open: &Transaction| open.needs_new_epoch && open.supports_bump && !open.is_started;
         if self.state.lock().transaction.as_ref().is_some_and(can_renew) {
             self.new_epoch().await?;
         }
@@ -313,7 +352,21 @@ impl Shared {
         let request =
             EndTxnRequest { transactional_id, producer_id, producer_epoch, committed, ..Default::default() };
         let context = || format!("{} the transaction", if committed { "committing" } else { "aborting" });
-        self.call(None, |_| request.clone(), |response| check(response.error_code, context)).await?;
+        if self.uses_v2() {
+            let read =
+                |it: EndTxnResponse| identity_of(it.error_code, it.producer_id, it.producer_epoch, context);
+            let identity = self.call(None, |_| -> OfV2<_> { InVersions(&request) }, read).await?;
+            self.state.lock().change_epoch(identity);
+        } else {
+            let build = |_| {
+                if let Some(transaction) = &mut self.state.lock().transaction {
+                    transaction.ends_sent += 1;
+                    transaction.needs_new_epoch |= transaction.supports_bump || transaction.ends_sent > 1;
+                }
+                &request
+            };
+            self.call(None, build, |response| check(response.error_code, context)).await?;
+        }
         tracing::debug!(committed, "the transaction ended");
         Ok(())
     }
@@ -332,7 +385,10 @@ impl Shared {
                 ..Default::default()
             }
         };
-        let read = |response| identity_of(response, || format!("initializing transactional.id {id:?}"));
+        let context = || format!("initializing transactional.id {id:?}");
+        let read = |it: InitProducerIdResponse| {
+            identity_of(it.error_code, it.producer_id, it.producer_epoch, context)
+        };
         let identity = self.call(None, build, read).await?;
         self.state.lock().change_epoch(identity);
         Ok(())
@@ -352,24 +408,31 @@ impl Shared {
                 let advice = "the principal needs Write on the topic, and before Kafka 2.8 also IdempotentWrite on the cluster";
                 return Err(Error::broker(context, response.error_code, Some(advice.to_owned())));
             }
-            identity_of(response, || context.to_owned())
+            identity_of(response.error_code, response.producer_id, response.producer_epoch, || {
+                context.to_owned()
+            })
         };
-        let identity = retry(self.cluster.config(), "getting a producer id", attempt).await?;
+        let identity = retry(&self.cluster, "getting a producer id", attempt).await?;
         self.state.lock().identity = Some(identity);
         Ok(())
     }
 
-    /// Fails early if the broker does not support transactions, because the coordinator lookup would only
-    /// time out.
-    async fn check_supports_transactions(&self) -> Result<()> {
+    /// Whether the cluster has version 2 of the transaction protocol. It fails early if the broker does not support
+    /// transactions, because the coordinator lookup would only time out.
+    async fn supports_v2(&self) -> Result<bool> {
         let request = ApiVersionsRequest {
             client_software_name: "weir".to_owned(),
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
             ..Default::default()
         };
         let response = self.cluster.call_any(|_| request.clone()).await?;
-        if response.api_keys.iter().any(|api| api.api_key == ApiKey::EndTxn.code()) {
-            return Ok(());
+        let has = |key: ApiKey, version| {
+            response.api_keys.iter().any(|api| api.api_key == key.code() && api.max_version >= version)
+        };
+        if has(ApiKey::EndTxn, 0) {
+            let is_enabled = (response.finalized_features.iter())
+                .any(|it| it.name == "transaction.version" && it.max_version_level >= 2);
+            return Ok(is_enabled && has(ApiKey::EndTxn, 5) && has(ApiKey::Produce, ADDING_VERSION));
         }
         Err(Error::Unsupported("the broker does not support transactions; unset transactional.id".to_owned()))
     }
@@ -410,7 +473,7 @@ impl Shared {
                 }
             }
         };
-        retry(self.cluster.config(), R::KEY.name(), attempt).await
+        retry(&self.cluster, R::KEY.name(), attempt).await
     }
 
     /// Moves the transaction to the phase that `next` returns, or fails if its current phase does not allow the call.
@@ -439,6 +502,11 @@ impl Shared {
         }
     }
 
+    pub(super) fn uses_v2(&self) -> bool {
+        self.settings.is_transactional()
+            && self.state.lock().transaction.as_ref().is_some_and(|it| it.uses_v2)
+    }
+
     fn is_live(&self) -> bool {
         self.state.lock().transaction.as_ref().is_some_and(|transaction| transaction.is_live())
     }
@@ -448,9 +516,8 @@ impl Shared {
     }
 }
 
-fn identity_of(response: InitProducerIdResponse, context: impl Fn() -> String) -> Result<Identity> {
-    check(response.error_code, &context)?;
-    let (id, epoch) = (response.producer_id, response.producer_epoch);
+fn identity_of(code: ErrorCode, id: i64, epoch: i16, context: impl Fn() -> String) -> Result<Identity> {
+    check(code, &context)?;
     if id < 0 || epoch < 0 {
         let message = format!("the response has producer id {id} and epoch {epoch}");
         return Err(Error::broker(context(), ErrorCode::UNKNOWN_SERVER_ERROR, Some(message)));

@@ -20,12 +20,16 @@ use super::accumulator::Request;
 use super::config::Acks;
 use super::delivery::Ack;
 use super::queue::{Attempt, Response};
+use super::topics::Key;
 use super::{ProducerConfig, Shared};
+use crate::cluster::{Leadership, address_of};
 use crate::config::millis;
 use crate::{Codec, Error, ErrorCode, Result, TopicPartition};
 
 const FIRST_ZSTD_VERSION: i16 = 7;
 const FIRST_FLEXIBLE_VERSION: i16 = 9;
+/// The version in which a Produce request adds its partitions to the transaction (KIP-890).
+pub(super) const ADDING_VERSION: i16 = 12;
 
 /// Sends the Produce requests from the channel `requests` to one broker until that channel closes. The accumulator bounds
 /// their number.
@@ -61,6 +65,7 @@ pub(super) async fn run(shared: Arc<Shared>, broker: i32, mut requests: Unbounde
             Ok(()) => kept = Some((address, connection)),
             Err(error) => {
                 tracing::debug!(broker, %error, "the connection failed");
+                shared.cluster.note_failure(&address);
                 for request in written.chain(writing) {
                     shared.resolve(request, |_| Response::Failed(error.clone()));
                 }
@@ -91,7 +96,10 @@ async fn connect(
         Some(connection) => connection,
         None => shared.cluster.open(&address).await?,
     };
-    let version = connection.writer.version::<ProduceRequest>()?;
+    let version = match shared.uses_v2() {
+        true => connection.writer.common_version(ApiKey::Produce, ADDING_VERSION..=ADDING_VERSION)?,
+        false => connection.writer.version::<ProduceRequest>()?,
+    };
     if shared.settings.config.compression == Codec::Zstd && version < FIRST_ZSTD_VERSION {
         return Err(Error::Unsupported(format!("the broker at {address} does not support zstd")));
     }
@@ -214,7 +222,32 @@ impl Pipeline<'_> {
         if !throttle.is_zero() {
             *self.muted_until.lock() = Some(Instant::now() + throttle);
         }
-        self.shared.state.lock().resolve(request, respond, throttle, Instant::now());
+        if !response.node_endpoints.is_empty() {
+            self.shared.cluster.amend(|metadata| {
+                for node in &response.node_endpoints {
+                    metadata.brokers.entry(node.node_id).or_insert_with(|| address_of(&node.host, node.port));
+                }
+            });
+        }
+        let named_leader = |(key, attempt): &(_, Attempt)| {
+            let partition = &attempt.outcome.partition;
+            let result = results.get(&(&*partition.topic, partition.partition))?;
+            let named = Leadership {
+                leader: result.current_leader.leader_id,
+                epoch: result.current_leader.leader_epoch,
+            };
+            let has_moved = matches!(
+                result.error_code,
+                ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::FENCED_LEADER_EPOCH
+            );
+            (has_moved && named.leader >= 0).then_some((*key, named))
+        };
+        let moved: Vec<(Key, _)> = request.batches.iter().filter_map(named_leader).collect();
+        let mut state = self.shared.state.lock();
+        state.resolve(request, respond, throttle, Instant::now());
+        for (key, named) in moved {
+            state.topics[key.topic].partitions[key.partition].follow(named);
+        }
     }
 }
 

@@ -281,8 +281,9 @@ impl Producer {
         self.0.shared.begin_transaction()
     }
 
-    /// Makes the transaction commit a consumer's `offsets`, which are those of the next records to read. From Kafka 2.5,
-    /// the coordinator refuses them if the member that `group` describes has lost its partitions (KIP-447).
+    /// Makes the transaction commit a consumer's `offsets`, which are those of the next records to read. The coordinator
+    /// refuses them if the member that `group` describes has lost its partitions (KIP-447). A broker before Kafka 2.5 cannot
+    /// check that, so the producer then fails, unless `group` is from [`GroupMetadata::new`].
     ///
     /// If it is cancelled, the transaction must be aborted.
     ///
@@ -306,7 +307,7 @@ impl Producer {
     ///
     /// # Errors
     /// - [`Error::Timeout`]: call this again, as after cancelling it.
-    /// - [`Error::ProducerFailed`]: close the producer.
+    /// - [`Error::ProducerFailed`]: close the producer. The transaction is not known to be aborted.
     pub async fn abort_transaction(&self) -> Result<()> {
         self.0.shared.abort_transaction().await
     }
@@ -344,7 +345,7 @@ impl Shared {
     /// [`Self::send`] handles the record and reports any error.
     fn try_send(&self, record: &ProducerRecord<'_>) -> Option<Delivery> {
         let now_ms = now_ms();
-        let timestamp_ms = Some(record.timestamp_ms.unwrap_or(now_ms)).filter(|ms| *ms >= 0)?;
+        let timestamp_ms = Some(record.timestamp_ms.unwrap_or(now_ms)).filter(|ms| *ms >= -1)?;
         let mut state = self.state.lock();
         if state.should_yield(now_ms) {
             return None;
@@ -468,7 +469,7 @@ impl Drop for Waiter<'_> {
 /// Returns the record's timestamp, and the index of a partition that the topic must have before the record can be sent.
 fn timestamp_and_partition(record: &ProducerRecord<'_>) -> Result<(i64, usize)> {
     let timestamp_ms = record.timestamp_ms.unwrap_or_else(now_ms);
-    if timestamp_ms < 0 {
+    if timestamp_ms < -1 {
         return Err(Error::Usage(format!("the timestamp {timestamp_ms} is negative")));
     }
     let partition = record.partition.unwrap_or(0);

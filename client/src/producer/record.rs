@@ -63,7 +63,7 @@ impl<'a> ProducerRecord<'a> {
         self
     }
 
-    /// Sets the time in milliseconds since the epoch, which must not be negative. Default: the time of `send`.
+    /// Sets the time in milliseconds since the epoch, or -1 for a record without a timestamp. Default: the time of `send`.
     #[inline]
     pub fn timestamp_ms(mut self, timestamp_ms: i64) -> Self {
         self.timestamp_ms = Some(timestamp_ms);

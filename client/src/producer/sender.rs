@@ -172,9 +172,17 @@ async fn refresh_metadata(shared: &Shared) {
             outdated_at = Instant::now() + config.client.metadata_max_age.max(Duration::from_millis(100));
             shared.state.lock().mark_all_stale();
         }
-        let names = shared.state.lock().take_stale();
+        let (is_first_lookup, names) = {
+            let mut state = shared.state.lock();
+            let is_first_lookup =
+                state.topics.iter_mut().all(|topic| !topic.is_stale || topic.refreshes == 0);
+            (is_first_lookup, state.take_stale())
+        };
         if names.is_empty() {
             continue;
+        }
+        if !is_first_lookup {
+            shared.cluster.doubt_metadata();
         }
         let metadata = shared.cluster.refresh(&names, config.allow_auto_create_topics).await;
         match &metadata {

@@ -113,8 +113,7 @@ impl Simulation {
         let mut state = Accumulator::new(settings.clone(), memory.clone(), Arc::default());
         state.identity = Some(Identity { id: 1, epoch: 0 });
         let index = state.topics.find_or_add("t", &settings, now).unwrap();
-        let partition =
-            || Partition { queue: Queue::new(&settings), leader: 0, expected_bytes: 0, is_active: false };
+        let partition = || Partition { leader: 0, ..Partition::new(&settings) };
         state.topics[index].partitions.resize_with(PARTITIONS, partition);
         state.topics[index].count = PARTITIONS;
         Self {

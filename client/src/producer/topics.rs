@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::config::Settings;
 use super::queue::{Batch, Queue};
-use crate::cluster::Metadata;
+use crate::cluster::{Leadership, Metadata};
 use crate::{Error, ErrorCode, Result};
 
 const MAX_NAME_BYTES: usize = 249;
@@ -24,6 +24,10 @@ pub(super) struct Partition {
     pub(super) queue: Queue,
     /// The id of the leader, or -1 if there is none or its address is unknown.
     pub(super) leader: i32,
+    pub(super) leader_epoch: i32,
+    /// Whether a Produce response has named the leader, and that leader has refused nothing since. Older metadata does not
+    /// replace it. The cached metadata never takes its epoch, which could belong to an earlier topic of that name.
+    pub(super) is_leader_named: bool,
     /// The size of the partition's last batch. Its next batch starts with a buffer of that size.
     pub(super) expected_bytes: usize,
     /// Whether the partition is in the accumulator's list of partitions with batches.
@@ -139,6 +143,25 @@ impl IndexMut<usize> for Topics {
 }
 
 impl Partition {
+    pub(super) fn new(settings: &Settings) -> Self {
+        Self {
+            queue: Queue::new(settings),
+            leader: -1,
+            leader_epoch: -1,
+            is_leader_named: false,
+            expected_bytes: 0,
+            is_active: false,
+        }
+    }
+
+    /// Takes the leader that a Produce response has named, unless a later one is known (KIP-951).
+    pub(super) fn follow(&mut self, named: Leadership) {
+        if named.epoch > self.leader_epoch {
+            (self.leader, self.leader_epoch, self.queue.retry_at) = (named.leader, named.epoch, None);
+        }
+        self.is_leader_named = named.epoch == self.leader_epoch;
+    }
+
     /// The partition's open batch, to which records can still be appended.
     #[inline]
     pub(super) fn open_batch(&mut self) -> Option<&mut Batch> {
@@ -177,15 +200,14 @@ impl Topic {
             self.count = leaders.len();
             self.sticky = fastrand::usize(..self.count);
         }
-        self.partitions.resize_with(self.count.max(self.partitions.len()), || Partition {
-            queue: Queue::new(settings),
-            leader: -1,
-            expected_bytes: 0,
-            is_active: false,
-        });
+        self.partitions.resize_with(self.count.max(self.partitions.len()), || Partition::new(settings));
         for (index, partition) in self.partitions.iter_mut().enumerate() {
-            let leader = leaders.get(index).map(|leadership| leadership.leader);
-            let leader = leader.filter(|id| metadata.brokers.contains_key(id)).unwrap_or(-1);
+            let Leadership { leader, epoch } = leaders.get(index).copied().unwrap_or(Leadership::NONE);
+            if partition.is_leader_named && (0..partition.leader_epoch).contains(&epoch) {
+                continue;
+            }
+            (partition.leader_epoch, partition.is_leader_named) = (epoch, false);
+            let leader = if metadata.brokers.contains_key(&leader) { leader } else { -1 };
             if std::mem::replace(&mut partition.leader, leader) != leader && leader >= 0 {
                 partition.queue.retry_at = None;
             }

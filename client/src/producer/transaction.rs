@@ -28,12 +28,19 @@ pub(super) struct Transaction {
     added: BTreeSet<Key>,
     /// Whether the coordinator may know of this transaction.
     pub(super) is_started: bool,
-    /// Whether the producer needs a new epoch, because sequence numbers were lost or a request of an aborted transaction may
+    /// Whether the coordinator has confirmed a partition or a group. Only then can the transaction have records or offsets.
+    pub(super) is_confirmed: bool,
+    /// The number of EndTxn requests that were sent.
+    pub(super) ends_sent: u32,
+    /// Whether the producer needs a new epoch, because sequence numbers were lost or a request of an earlier transaction may
     /// still arrive.
     pub(super) needs_new_epoch: bool,
     /// Whether the coordinator supports bumping the producer's epoch without the risk of fencing a newer producer that has
     /// the same `transactional.id` (KIP-360).
     pub(super) supports_bump: bool,
+    /// Whether the producer uses version 2 of the transaction protocol (KIP-890), in which records and offsets join the
+    /// transaction by themselves, and each EndTxn starts a new epoch.
+    pub(super) uses_v2: bool,
 }
 
 impl Transaction {
@@ -78,6 +85,7 @@ impl Transaction {
     }
 
     pub(super) fn confirm(&mut self, keys: &[Key]) {
+        self.is_confirmed = true;
         for key in keys {
             self.wanted.remove(key);
             self.added.insert(*key);
@@ -88,6 +96,7 @@ impl Transaction {
         *self = Self {
             needs_new_epoch: self.needs_new_epoch,
             supports_bump: self.supports_bump,
+            uses_v2: self.uses_v2,
             ..Self::default()
         };
     }

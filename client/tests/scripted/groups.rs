@@ -183,6 +183,25 @@ async fn partitions_are_lost_when_a_cooperative_member_cannot_join_for_a_session
 }
 
 #[tokio::test]
+async fn a_member_keeps_reading_while_its_group_has_no_coordinator() {
+    for is_rebalancing in [false, true] {
+        let cluster = cluster();
+        let mut member = joined(&cluster, &[SHORT_SESSION, COOPERATIVE]).await;
+        if is_rebalancing {
+            cluster.intercept(ApiKey::JoinGroup, |_| Action::Close);
+            let joins = cluster.count(ApiKey::JoinGroup);
+            cluster.group("g", |group| group.is_rebalancing = true);
+            member.until("it joins again", |_| cluster.count(ApiKey::JoinGroup) > joins).await;
+        }
+        cluster.state(|state| state.coordinator = 9);
+        member.poll_for(Duration::from_secs(4)).await;
+        cluster.append("t", 0, batch(Codec::None, [b"c"]));
+        member.until("it reads the new record", |member| member.records.len() == 5).await;
+        assert_eq!(member.events(), [(Assigned, 2)]);
+    }
+}
+
+#[tokio::test]
 async fn an_expelled_member_loses_its_partitions_and_claims_none() {
     for (code, keeps_id) in [(ErrorCode::UNKNOWN_MEMBER_ID, false), (ErrorCode::ILLEGAL_GENERATION, true)] {
         let cluster = cluster();

@@ -169,6 +169,17 @@ async fn a_failed_heartbeat_is_followed_by_a_full_one_and_silence_loses_the_part
 }
 
 #[tokio::test]
+async fn a_member_keeps_its_partitions_while_the_group_has_no_coordinator() {
+    let cluster = cluster();
+    let coordinator = Coordinator::start(&cluster);
+    let mut member = joined(&cluster, &["session.timeout.ms=1500"]).await;
+    cluster.state(|state| state.coordinator = 9);
+    coordinator.fail_once(ErrorCode::NOT_COORDINATOR);
+    member.poll_for(Duration::from_secs(4)).await;
+    assert_eq!(member.events(), [(Assigned, 2)]);
+}
+
+#[tokio::test]
 async fn a_topic_that_is_created_again_is_revoked_and_assigned_by_its_id() {
     let cluster = cluster();
     let coordinator = Coordinator::start(&cluster);

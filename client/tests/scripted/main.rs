@@ -11,6 +11,7 @@ mod identity;
 #[path = "../common/member.rs"]
 mod member;
 mod memory;
+mod old_metadata;
 mod producer;
 mod rebalances;
 mod tokens;

@@ -493,7 +493,7 @@ async fn invalid_records_are_refused_and_the_producer_continues() {
     let topics = ["", "..", "a b\n", &long].map(ProducerRecord::new);
     for record in topics
         .into_iter()
-        .chain([ProducerRecord::new("t").partition(-1), ProducerRecord::new("t").timestamp_ms(-1)])
+        .chain([ProducerRecord::new("t").partition(-1), ProducerRecord::new("t").timestamp_ms(-2)])
     {
         let error = producer.send(record).await.unwrap_err();
         assert!(matches!(&error, Error::Usage(text) if !text.contains('\n')), "{error}");

@@ -123,7 +123,14 @@ async fn a_transaction_sends_its_requests_in_order_on_old_and_new_brokers() {
         producer.commit_transaction().await.unwrap();
         producer.begin_transaction().unwrap();
         offset(send(&producer, 0).await).await;
-        send_offsets(&producer).await.unwrap();
+        let (offsets, group) = (
+            Offsets::from([(TopicPartition::new("in", 0), OffsetAndMetadata::new(7))]),
+            GroupMetadata::new("g"),
+        );
+        match is_old {
+            true => producer.send_offsets_to_transaction(&offsets, &group).await.unwrap(),
+            false => send_offsets(&producer).await.unwrap(),
+        }
         within(producer.commit_transaction()).await.unwrap();
         commit(&producer, 1).await;
         let member = cluster.requests(TxnOffsetCommit)[0].decode::<TxnOffsetCommitRequest>();
@@ -143,8 +150,9 @@ async fn a_transaction_sends_its_requests_in_order_on_old_and_new_brokers() {
             TxnOffsetCommit,
             EndTxn,
         ];
-        assert_eq!(keys, [&first[..], &[AddPartitionsToTxn, Produce, EndTxn]].concat());
-        assert_eq!(sequences(&cluster), [(0, 0), (0, 1)]);
+        let new_epoch = if is_old { &[][..] } else { &[InitProducerId] };
+        assert_eq!(keys, [&first, new_epoch, &[AddPartitionsToTxn, Produce, EndTxn]].concat());
+        assert_eq!(sequences(&cluster), [(0, 0), if is_old { (0, 1) } else { (1, 0) }]);
         assert!(cluster.partition("t", 0, |log| log.headers()[0].is_transactional()));
     }
 }
@@ -231,6 +239,7 @@ async fn the_coordinators_errors_are_retried_abortable_or_fatal() {
         (AddPartitionsToTxn, ErrorCode::PRODUCER_FENCED, "fatal"),
         (AddOffsetsToTxn, ErrorCode::INVALID_PRODUCER_EPOCH, "fatal"),
         (AddPartitionsToTxn, ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, "fatal"),
+        (EndTxn, ErrorCode::TRANSACTION_ABORTABLE, "abort"),
         (EndTxn, ErrorCode::PRODUCER_FENCED, "fatal"),
         (EndTxn, ErrorCode::INVALID_TXN_STATE, "fatal"),
     ] {
@@ -343,5 +352,97 @@ async fn a_lazy_producer_fences_its_predecessor_in_init_transactions() {
         within(producer.init_transactions()).await.unwrap();
         commit(&producer, number).await;
     }
-    assert_eq!((cluster.count(ApiKey::InitProducerId), ends(&cluster)), (1, vec![true, true]));
+    let inits = cluster.requests(ApiKey::InitProducerId);
+    let fencing = inits.iter().filter(|it| it.decode::<InitProducerIdRequest>().producer_id < 0);
+    assert_eq!((fencing.count(), ends(&cluster)), (1, vec![true, true]));
+}
+
+/// Gives the cluster version 2 of the transaction protocol, in which EndTxn returns the next epoch.
+fn enable_v2(cluster: &Cluster) {
+    cluster.state(|state| state.features.insert("transaction.version".to_owned(), 2));
+    cluster.intercept(ApiKey::EndTxn, |request| {
+        let EndTxnRequest { producer_id, producer_epoch, .. } = request.decode();
+        request.respond(&EndTxnResponse {
+            producer_id,
+            producer_epoch: producer_epoch + 1,
+            ..Default::default()
+        })
+    });
+}
+
+#[tokio::test]
+async fn with_version_2_records_and_offsets_join_the_transaction_by_themselves() {
+    use ApiKey::*;
+    let (cluster, config) = setup(false);
+    enable_v2(&cluster);
+    coordinate(&cluster);
+    let producer = begin(config).await;
+    offset(send(&producer, 0).await).await;
+    send_offsets(&producer).await.unwrap();
+    within(producer.abort_transaction()).await.unwrap();
+    commit(&producer, 1).await;
+    let requests = cluster.take_requests().into_iter().map(|request| (request.key, request.version));
+    assert_eq!(
+        Vec::from_iter(requests.filter(|(key, _)| !matches!(key, ApiVersions | Metadata | FindCoordinator))),
+        [(InitProducerId, 4), (Produce, 12), (TxnOffsetCommit, 5), (EndTxn, 5), (Produce, 12), (EndTxn, 5)]
+    );
+    assert_eq!(sequences(&cluster), [(0, 0), (1, 0)]);
+}
+
+#[tokio::test]
+async fn an_end_that_may_still_arrive_has_an_older_epoch_than_the_next_transaction() {
+    for (protocol, commits) in ["2.1", "v1", "v2"].into_iter().flat_map(|it| [(it, true), (it, false)]) {
+        let (cluster, config) = setup(protocol == "2.1");
+        cluster.intercept_once(ApiKey::EndTxn, |_| Action::Close);
+        if protocol == "v2" {
+            enable_v2(&cluster);
+        }
+        coordinate(&cluster);
+        let producer = begin(config).await;
+        offset(send(&producer, 0).await).await;
+        match commits {
+            true => within(producer.commit_transaction()).await.unwrap(),
+            false => within(producer.abort_transaction()).await.unwrap(),
+        }
+        commit(&producer, 1).await;
+        let late = cluster.requests(ApiKey::EndTxn)[0].decode::<EndTxnRequest>();
+        assert_eq!(
+            (late.producer_epoch, sequences(&cluster)),
+            (0, vec![(0, 0), (1, 0)]),
+            "{protocol} {commits}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_refused_abort_fails_unless_nothing_was_sent_in_the_transaction() {
+    for has_records in [true, false] {
+        let (cluster, config) = setup(false);
+        let errors = coordinate(&cluster);
+        errors.push(ApiKey::EndTxn, ErrorCode::INVALID_TXN_STATE);
+        if !has_records {
+            errors.push(ApiKey::AddPartitionsToTxn, ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+        }
+        let producer = begin(config).await;
+        assert_eq!(within(send(&producer, 0).await).await.is_ok(), has_records);
+        match within(producer.abort_transaction()).await {
+            Err(Error::ProducerFailed(cause)) if has_records => {
+                assert_eq!(cause.code(), Some(ErrorCode::INVALID_TXN_STATE))
+            }
+            Ok(()) if !has_records => commit(&producer, 1).await,
+            result => panic!("{result:?}"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn offsets_of_a_member_are_not_sent_to_a_broker_that_cannot_fence_it() {
+    let (cluster, config) = setup(true);
+    coordinate(&cluster);
+    let error = send_offsets(&begin(config).await).await.unwrap_err();
+    assert!(
+        matches!(error, Error::ProducerFailed(_)) && error.to_string().contains("before Kafka 2.5"),
+        "{error}"
+    );
+    assert_eq!(cluster.count(ApiKey::TxnOffsetCommit), 0);
 }

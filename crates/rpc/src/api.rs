@@ -48,6 +48,24 @@ impl<R: Request> Request for &R {
     }
 }
 
+/// A request that a client sends only in the versions from `MIN` to `MAX`, because other versions would change its meaning.
+#[derive(Debug, Clone)]
+pub struct InVersions<R, const MIN: i16, const MAX: i16>(pub R);
+
+impl<R: Request, const MIN: i16, const MAX: i16> Request for InVersions<R, MIN, MAX> {
+    type Response = R::Response;
+    const KEY: ApiKey = R::KEY;
+    const CLIENT_VERSIONS: RangeInclusive<i16> = MIN..=MAX;
+
+    fn write(&self, out: &mut dyn Sink, version: i16) -> Result<(), EncodeError> {
+        self.0.write(out, version)
+    }
+
+    fn read(reader: &mut Reader<'_>, version: i16) -> Result<R::Response, DecodeError> {
+        R::read(reader, version)
+    }
+}
+
 /// Implements the request trait for each row. A row for a request to the active controller ends with a
 /// closure that extracts the error code that can be `NOT_CONTROLLER`.
 macro_rules! apis {
@@ -95,9 +113,9 @@ apis! {
     LeaveGroupRequest LeaveGroupResponse client(1..=5);
     ConsumerGroupHeartbeatRequest ConsumerGroupHeartbeatResponse client(0..=1);
 
-    // The producer's APIs. They stay below Produce v12 and EndTxn v5, which would select the implicit transaction flow of
-    // KIP-890.
-    ProduceRequest ProduceResponse client(3..=9) broker(3..=9);
+    // The producer's APIs. Produce v12, and v5 of TxnOffsetCommit and EndTxn, select the transaction protocol of KIP-890, so
+    // the producer asks for those versions itself.
+    ProduceRequest ProduceResponse client(3..=11) broker(3..=9);
     InitProducerIdRequest InitProducerIdResponse client(0..=4);
     AddPartitionsToTxnRequest AddPartitionsToTxnResponse client(0..=3) broker(4..=5);
     AddOffsetsToTxnRequest AddOffsetsToTxnResponse client(0..=3);

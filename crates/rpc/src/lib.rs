@@ -18,7 +18,7 @@ mod reader;
 mod writer;
 
 pub use address::{Address, address_of};
-pub use api::Request;
+pub use api::{InVersions, Request};
 pub use connection::Connection;
 pub use error::{Error, Result};
 pub use observer::Observer;

@@ -32,7 +32,7 @@ use weir_protocol::messages::{ApiKey, FetchRequest};
 use weir_rpc::fetch::Watchdog;
 
 use self::response::{ResponseParser, Summary};
-use self::session::{Session, TOPIC_ID_VERSION, Wanted};
+use self::session::{NEW_LEADER_VERSION, Session, TOPIC_ID_VERSION, Wanted};
 use super::memory::{Grant, Link, SMALL_FETCH_BYTES};
 use super::partition::Phase;
 use super::shared::Shared;
@@ -232,7 +232,7 @@ impl Fetcher<'_> {
         let watchdog = Watchdog::default();
         let exchange = async {
             let version = if self.session.uses_ids {
-                TOPIC_ID_VERSION
+                connection.writer.common_version(ApiKey::Fetch, TOPIC_ID_VERSION..=NEW_LEADER_VERSION)?
             } else {
                 connection.writer.version::<FetchRequest>()?
             };
@@ -291,6 +291,9 @@ impl Fetcher<'_> {
     fn fail(&mut self, error: &Error, is_first: bool) {
         if is_first {
             tracing::warn!(broker = self.broker, %error, "a fetch failed; retrying");
+        }
+        if error.code().is_none() {
+            self.shared.cluster.note_failure(&self.address);
         }
         self.session.epoch.restart();
         self.shared.update(|assignment| {

@@ -1,6 +1,6 @@
-//! Applies a Fetch response of version 4 to 13 to the consumer as it arrives. Input is untrusted.
+//! Applies a Fetch response of version 4 to 16 to the consumer as it arrives. Input is untrusted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use weir_rpc::fetch::{PartitionHeader, ResponseStream, Watchdog};
 use super::aborted::{Aborted, MAX_ABORTED};
 use super::batches::BatchReader;
 use super::session::{TOPIC_ID_VERSION, Wanted};
-use crate::cluster::Measure;
+use crate::cluster::{Leadership, Measure, address_of};
 use crate::consumer::memory::{Grant, Link};
 use crate::consumer::partition::Stop;
 use crate::consumer::shared::Shared;
@@ -48,7 +48,7 @@ impl ResponseParser<'_, '_> {
         let mut summary = Summary { throttle_time_ms, error, session_id, ..Summary::default() };
         let max_aborted = if self.is_committed() { MAX_ABORTED } else { 0 };
         let mut fetched = BTreeMap::<Arc<str>, (u64, u64)>::new();
-        let mut names = BTreeMap::new();
+        let (mut names, mut leaders) = (BTreeMap::new(), BTreeMap::new());
         for (id, wanted) in self.wanted.iter().filter(|_| self.version >= TOPIC_ID_VERSION) {
             names.insert(wanted.topic_id, &id.topic);
         }
@@ -56,6 +56,8 @@ impl ResponseParser<'_, '_> {
             let topic = names.get(&stream.topic_id).copied().or(stream.topic.as_ref());
             let id = TopicPartition::new(topic.cloned().unwrap_or_default(), header.index);
             let is_first = summary.records_bytes == 0;
+            let has_moved =
+                matches!(header.error, ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::FENCED_LEADER_EPOCH);
             summary.records_bytes += header.records_bytes;
             summary.served += usize::from(header.records_bytes > 0);
             if let Some((id, wanted)) = self.wanted.get_key_value(&id) {
@@ -65,12 +67,40 @@ impl ResponseParser<'_, '_> {
                     summary.first_batch_bytes = self.link.batch_bytes;
                 }
             }
-            stream.end_partition(frame, self.watchdog).await?;
+            let tags = stream.end_partition(frame, self.watchdog).await?;
+            // Without a topic id, the epoch could belong to an earlier topic of that name.
+            if let Some((leader, epoch)) = tags.current_leader
+                && has_moved
+                && self.version >= TOPIC_ID_VERSION
+                && self.wanted.contains_key(&id)
+            {
+                leaders.insert(id, Leadership { leader, epoch });
+                if !self.shared.cluster.metadata().brokers.contains_key(&leader) {
+                    stream.wanted_endpoint = Some(leader);
+                }
+            }
+        }
+        if !leaders.is_empty() {
+            self.follow(&leaders, stream.wanted_endpoint.zip(stream.endpoint));
         }
         let activity = self.shared.cluster.activity();
         activity.record_time(Measure::Throttle, Duration::from_millis(throttle_time_ms.max(0) as u64));
         activity.record_fetched(fetched);
         Ok(summary)
+    }
+
+    /// Moves partitions to the `leaders` that the response has named, one of which may be a new `broker` (KIP-951).
+    fn follow(&self, leaders: &BTreeMap<TopicPartition, Leadership>, broker: Option<(i32, (String, i32))>) {
+        let cluster = &self.shared.cluster;
+        let metadata = cluster.amend(|metadata| {
+            metadata.brokers.extend(broker.map(|(id, (host, port))| (id, address_of(&host, port))));
+            leaders.iter().for_each(|(id, named)| metadata.follow(id, self.wanted[id].topic_id, *named));
+        });
+        let is_followed = |(id, named): &(&TopicPartition, &Leadership)| {
+            metadata.leader(id).is_ok_and(|(it, _)| it == **named)
+        };
+        let topics = BTreeSet::from_iter(leaders.iter().filter(is_followed).map(|(id, _)| id.topic.clone()));
+        self.shared.update(|assignment| assignment.apply_metadata(cluster, &metadata, &topics));
     }
 
     fn is_committed(&self) -> bool {
@@ -146,6 +176,7 @@ impl ResponseParser<'_, '_> {
             }
         }
         let is_from_leader = partition.source() == partition.leadership.leader;
+        let is_hosted = state.is_hosted;
         drop(state);
         let is_reachable = shared.cluster.metadata().brokers.contains_key(&header.preferred_replica);
         shared.update(|assignment| match header.error {
@@ -156,18 +187,27 @@ impl ResponseParser<'_, '_> {
             }
             // OFFSET_OUT_OF_RANGE counts only if it comes from the leader, because a follower may merely be lagging.
             ErrorCode::OFFSET_OUT_OF_RANGE if is_from_leader => assignment.stop(id, Stop::OutOfRange),
+            // The bindings instead report each attempt, as the consumers that they replace do.
+            ErrorCode::CORRUPT_MESSAGE if is_from_leader && !is_hosted => {
+                let reason = format!("the broker has found its copy corrupt ({})", header.error);
+                let (partition, base_offset, last_offset) = (id.clone(), wanted.offset, wanted.offset);
+                assignment.stop(
+                    id,
+                    Stop::Failed(Error::UnreadableBatch { partition, base_offset, last_offset, reason }),
+                );
+            }
             code => {
                 let code = match code {
                     ErrorCode::NONE | ErrorCode::OFFSET_OUT_OF_RANGE => ErrorCode::REPLICA_NOT_AVAILABLE,
                     code => code,
                 };
                 let error = Error::broker(format!("fetching {id} at offset {}", wanted.offset), code, None);
-                assignment.fail(
-                    &shared.cluster,
-                    id,
-                    wanted.version,
-                    &shared.cluster.interpret(Response::FetchPartition, error),
-                );
+                let error = match shared.cluster.interpret(Response::FetchPartition, error) {
+                    error if shared.cluster.follows_java() => error,
+                    error if is_hosted && code != ErrorCode::CORRUPT_MESSAGE => error,
+                    error => error.reported_if_java_does(),
+                };
+                assignment.fail(&shared.cluster, id, wanted.version, &error);
             }
         });
         false

@@ -11,6 +11,8 @@ use crate::TopicPartition;
 /// The version of Fetch that names topics by id (KIP-516). A fetch by name continues at its old offset in a topic that was
 /// deleted and created again.
 pub(super) const TOPIC_ID_VERSION: i16 = 13;
+/// The version of Fetch whose errors name the new leader (KIP-951).
+pub(super) const NEW_LEADER_VERSION: i16 = 16;
 
 /// The parameters with which a Fetch request asks for one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,6 +9,7 @@ use weir_protocol::messages::HeartbeatRequest;
 
 use super::verdict;
 use crate::cluster::{Backoff, deadline};
+use crate::group::coordinator::is_unattended;
 use crate::group::shared::{End, Shared};
 use crate::{Error, ErrorCode, Result};
 
@@ -52,6 +53,9 @@ pub(super) async fn run(
                 if let Some(end) = verdict(&shared, error.clone()) {
                     return end;
                 }
+                if is_unattended(&error) {
+                    expiry = next_expiry;
+                }
                 pause = shared.after_failed_heartbeat(error, &mut backoff).min(settings.heartbeat_interval);
                 continue;
             }
@@ -74,7 +78,7 @@ pub(super) async fn probe(shared: &Shared, contact: &Mutex<Instant>) -> Error {
             ..Default::default()
         };
         match send(shared, request).await {
-            Err(error) if error.is_retriable() => {
+            Err(error) if error.is_retriable() && !is_unattended(&error) => {
                 // A member that has not joined yet waits a whole session timeout in each attempt, because it has no
                 // partitions to lose.
                 let since = if shared.generation().is_some() {

@@ -18,6 +18,7 @@ use super::shared::{End, Shared};
 use super::topics::TopicWatch;
 use super::{Assignor, rebalance};
 use crate::cluster::Backoff;
+use crate::group::coordinator::is_unattended;
 use crate::{Error, ErrorCode, Result, TopicPartition};
 
 /// Takes part in the group until the membership ends.
@@ -100,6 +101,9 @@ async fn join(shared: &Shared, topics: &mut TopicWatch) -> Result<Joined, End> {
                 error = heartbeat::probe(shared, &contact) => error,
             };
             tracing::debug!(%error, "joining the group failed");
+            if is_unattended(&error) {
+                *contact.lock() = Instant::now();
+            }
             if error.code() == Some(ErrorCode::REBALANCE_IN_PROGRESS) {
                 *contact.lock() = Instant::now();
                 backoff.reset();

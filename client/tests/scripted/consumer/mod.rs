@@ -6,6 +6,8 @@
 mod backpressure;
 mod batches;
 mod collecting;
+mod defaults;
+mod error_codes;
 mod fairness;
 mod faults;
 mod hostile;

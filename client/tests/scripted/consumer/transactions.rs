@@ -58,7 +58,8 @@ async fn read_committed_skips_aborted_transactions_from_any_position_and_at_any_
 #[tokio::test]
 async fn read_uncommitted_delivers_aborted_records_but_no_markers() {
     let cluster = interleaved(Codec::None);
-    let mut consumer = assigned(&cluster, config(&cluster, MIB)).await;
+    let mut consumer =
+        assigned(&cluster, with(config(&cluster, MIB), &[("isolation.level", "read_uncommitted")])).await;
     assert_eq!(offsets(&mut consumer, 12).await, [0, 1, 2, 3, 4, 5, 6, 7, 9, 10, 12, 13]);
     reach_position(&mut consumer, 0, 16).await;
     finish(consumer).await;
