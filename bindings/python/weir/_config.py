@@ -46,7 +46,7 @@ _INTEGERS = {
 }
 _BOOLEANS = {
     "allow.auto.create.topics": False,
-    "check.crcs": False,
+    "check.crcs": True,
     "enable.auto.commit": True,
     "enable.auto.offset.store": True,
     "enable.partition.eof": False,
@@ -161,6 +161,8 @@ class Config:
     callbacks: dict[str, Callable[..., Any]]
     logger: Any
     warnings: list[str]
+    given: frozenset[str]
+    """The properties that the program has set."""
 
     @property
     def is_cooperative(self) -> bool:
@@ -185,6 +187,7 @@ def parse(given: Mapping[Any, Any]) -> Config:
         **{name: default for name, (_, _, default) in _INTEGERS.items()},
         **{name: choices[0] for name, choices in _CHOICES.items()},
     }
+    names = frozenset(_ALIASES.get(str(key), str(key)) for key in given)
     for key, value in given.items():
         name, text = _ALIASES.get(str(key), str(key)), "" if value is None else str(value)
         if name in values or name in _TLS or name in _SASL:
@@ -195,7 +198,11 @@ def parse(given: Mapping[Any, Any]) -> Config:
     warnings += _unused_security(given, values["security.protocol"])
     if "sasl" not in values["security.protocol"] or values["sasl.mechanism"].upper() != "OAUTHBEARER":
         callbacks.pop("oauth_cb", None)
-    return Config(_properties(values, "oauth_cb" in callbacks), values, callbacks, logger, warnings)
+    properties = _properties(values, "oauth_cb" in callbacks)
+    if "auto.offset.reset" not in names:
+        # librdkafka's default skips the first records of a new partition, and all records after retention has overtaken a group.
+        del properties["auto.offset.reset"]
+    return Config(properties, values, callbacks, logger, warnings, names)
 
 
 def _invalid(reason: str) -> KafkaException:

@@ -24,7 +24,7 @@ _MAX_MESSAGES = 1_000_000
 
 
 class Consumer:
-    """A consumer with the methods, configuration and defaults of `confluent_kafka.Consumer`, which stays within `buffer.memory`."""
+    """A consumer with the methods and the configuration of `confluent_kafka.Consumer`, which stays within `buffer.memory`."""
 
     # The attributes have mangled names, because subclasses written for the stock consumer may use any other.
     def __init__(self, config: dict[str, Any] | None = None, /, **properties: Any) -> None:
@@ -219,7 +219,9 @@ class Consumer:
         self.__link.native.set_sasl_credentials(username, password)
 
     def close(self) -> None:
-        """Commits the stored offsets if `enable.auto.commit` is set, and leaves the group. `on_revoke` runs in this call."""
+        """Commits the stored offsets if `enable.auto.commit` is set, and leaves the group. `on_revoke` runs in this call.
+
+        While an exception is being raised or handled, the commit leaves out the messages of the latest poll."""
         self.__session.close(self)
 
     def __enter__(self) -> Self:

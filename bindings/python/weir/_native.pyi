@@ -73,7 +73,13 @@ class Consumer:
         Idle consumers count only until the call has messages, because all of them may get records at the same moment."""
 
     def take(self) -> Message | Event | None:
-        """What is ready now, as long as `allow_take` permits."""
+        """What is ready now, as long as `allow_take` permits. It first does what `finish_messages` does."""
+
+    def finish_messages(self) -> None:
+        """Notes that the program has processed all messages so far."""
+
+    def unfinished(self) -> list[tuple[Key, int]]:
+        """Offsets of the messages since then. The last entry of each partition has its first offset."""
 
     def allow_take(self, seconds: float) -> None: ...
     def poll(self, messages: list[Message], max_records: int, max_bytes: int, seconds: float) -> tuple[int, Event | None]:

@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import math
 import time
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -39,7 +40,9 @@ class Partition:
 class Partitions:
     """During a rebalance callback, `assigned` is what the program has asked for, which is not yet what the group has decided."""
 
-    def __init__(self, link: Link, stores_automatically: bool) -> None:
+    def __init__(self, link: Link, stores_automatically: bool, awaits_processing: bool) -> None:
+        """With `awaits_processing`, no automatic commit covers a message that the program may still be processing."""
+        self._awaits_processing = awaits_processing
         self.assigned: dict[Key, Partition] = {}
         # What the running calls of `poll` and `consume` have collected, by the id of the list.
         self.unreturned: dict[int, list[Message]] = {}
@@ -85,6 +88,9 @@ class Partitions:
             raise exception(KafkaError._INVALID_ARG, action)
         if self._stores_automatically:
             partition.stored = dict(self.stored([key])).get(key, NO_POSITION)
+            # A seek back to a message that is being processed asks for another attempt.
+            if self._awaits_processing and dict(self._link.native.unfinished()).get(key, math.inf) <= offset < partition.stored[0]:
+                partition.stored = (offset, None, None)
         self._link.native.seek(key, OFFSET_STORED if offset == OFFSET_INVALID else _checked(key, offset), leader_epoch)
 
     def _not_assigned(self, key: Key, action: str) -> KafkaException:
@@ -144,6 +150,14 @@ class Partitions:
         positions = self.positions(keys) if self._stores_automatically and keys else [(key, NO_POSITION) for key in keys]
         return [(key, assigned[key].stored if position is NO_POSITION else position) for key, position in positions]
 
+    def processed(self, keys: Iterable[Key]) -> Positions:
+        """The stored offsets, without the messages of the latest poll unless the program has committed those itself."""
+        assigned, stored = self.assigned, self.stored(keys)
+        if not self._awaits_processing:
+            return stored
+        limits = {key: max(offset, assigned[key].submitted_offset) for key, offset in dict(self._link.native.unfinished()).items() if key in assigned}
+        return [(key, (limits[key], None, None) if limits.get(key, math.inf) < position[0] else position) for key, position in stored]
+
     def uncommitted(self) -> Positions:
         """All stored offsets, with NO_POSITION for one that is not beyond the committed offset."""
         assigned = self.assigned
@@ -152,7 +166,7 @@ class Partitions:
     def commit_progress(self) -> None:
         """The periodic commit. It runs beside the program's calls, and must not follow their commits with an older offset."""
         before = self.assigned
-        stored = self.stored(before)
+        stored = self.processed(before)
         with self._lock:
             kept = [(key, position, before[key]) for key, position in stored if self.assigned.get(key) is before[key]]
             if progress := [(key, position) for key, position, it in kept if position[0] > max(it.committed_offset, it.submitted_offset, -1)]:

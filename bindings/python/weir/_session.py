@@ -4,6 +4,7 @@ import contextlib
 import functools
 import math
 import re
+import sys
 import time
 import weakref
 from collections.abc import Callable, Iterable
@@ -33,7 +34,7 @@ class Session:
         self._config, self._link = config, link
         # librdkafka waits this long for the coordinator.
         self.coordinator_seconds: float = values["session.timeout.ms"] / 1000
-        self.partitions = Partitions(link, values["enable.auto.offset.store"])
+        self.partitions = Partitions(link, values["enable.auto.offset.store"], "enable.auto.offset.store" not in config.given)
         self._reports = Reports(config, link, self.partitions)
         self._max_copied_bytes = link.native.counters()["limit_bytes"] // 4
         self._served = time.monotonic()
@@ -53,7 +54,7 @@ class Session:
             _threads.start("weir-auto-commit", functools.partial(_repeat, *arguments))
 
     def _commit_progress(self) -> None:
-        """As in librdkafka, this needs no poll. Otherwise work that outlasts `max.poll.interval.ms` would be repeated for ever."""
+        """As in librdkafka, this needs no poll."""
         if not self._rebalance and not self._is_closing:
             # The consumer has just been closed, or its queue of commits is full and the next interval makes up for this one.
             with contextlib.suppress(KafkaException, RuntimeError):
@@ -65,6 +66,7 @@ class Session:
         messages: list[Message] = []
         deadline = math.inf if timeout is None or timeout < 0 else time.monotonic() + timeout
         try:
+            self._link.native.finish_messages()
             self.partitions.unreturned[id(messages)] = messages
             self._fill(owner, messages, count, deadline)
             if self._is_closing:
@@ -206,7 +208,8 @@ class Session:
 
     def _commit_automatically(self, keys: Iterable[Key]) -> None:
         """Waits for the result, because whoever reads these partitions next starts from it, also after a seek backwards."""
-        if self._config.values["enable.auto.commit"] and not self.is_lost and absolute(positions := self.partitions.stored(keys)):
+        offsets_of = self.partitions.processed if _has_raised() else self.partitions.stored
+        if self._config.values["enable.auto.commit"] and not self.is_lost and absolute(positions := offsets_of(keys)):
             error = None
             try:
                 self.partitions.commit(positions, self.coordinator_seconds)
@@ -300,6 +303,9 @@ class Session:
                     raised.append(error)
 
         link.topic_lookup = None
+        # This is decided first, because the exception of a callback says nothing about the messages.
+        if not _has_raised():
+            link.native.finish_messages()
         handle_events()
         try:
             if not self._owned:
@@ -321,6 +327,11 @@ class Session:
         self._has_joined, self._owned, self.partitions.assigned = False, set(), {}
         if raised:
             raise raised[0]
+
+
+def _has_raised() -> bool:
+    """True in `except`, in `finally` and `__exit__` during an exception, and in an `atexit` handler after a crash."""
+    return sys.exception() is not None or hasattr(sys, "last_exc")
 
 
 def _repeat(method: weakref.WeakMethod[Callable[[], None]], seconds: float, stopped: _threads.Flag) -> None:

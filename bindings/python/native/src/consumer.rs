@@ -39,11 +39,20 @@ struct Delivery {
     due: Instant,
     /// The topic of the last message, with its Python string, which consecutive records of that topic share.
     topic: Option<(Arc<str>, Py<PyString>)>,
+    /// The first record of each run of one partition among the messages that the program may still be processing.
+    unfinished: Vec<(Arc<str>, i32, i64)>,
 }
 
 impl Delivery {
     fn copy(&mut self, py: Python<'_>, record: &Record) -> (Message, usize) {
         let name = &record.topic_partition().topic;
+        if self
+            .unfinished
+            .last()
+            .is_none_or(|(topic, index, _)| (*index, topic) != (record.partition(), name))
+        {
+            self.unfinished.push((name.clone(), record.partition(), record.offset()));
+        }
         self.topic.take_if(|(last, _)| last != name);
         let (_, topic) = self.topic.get_or_insert_with(|| (name.clone(), PyString::new(py, name).unbind()));
         Message::copy(py, record, topic.clone_ref(py))
@@ -87,12 +96,13 @@ impl Consumer {
             ..Options::new(Dialect::Librdkafka)
         };
         let bridge = py.detach(|| weir_bridge::Consumer::in_process(options, &process.0)).map_err(raise)?;
-        let delivery = Mutex::new(Delivery { due: Instant::now(), topic: None });
+        let delivery = Mutex::new(Delivery { due: Instant::now(), topic: None, unfinished: Vec::new() });
         Ok(Self { bridge, delivery, polls: Mutex::default() })
     }
 
     fn take(&self, py: Python<'_>) -> PyResult<Option<Py<PyAny>>> {
         let mut delivery = self.delivery.lock();
+        delivery.unfinished.clear();
         if Instant::now() >= delivery.due {
             return Ok(None);
         }
@@ -104,6 +114,20 @@ impl Consumer {
             Some((message, _)) => message.into_py_any(py).map(Some),
             None => event_of(py, step),
         }
+    }
+
+    fn finish_messages(&self) {
+        self.delivery.lock().unfinished.clear();
+    }
+
+    fn unfinished(&self) -> Vec<((String, i32), i64)> {
+        let delivery = self.delivery.lock();
+        delivery
+            .unfinished
+            .iter()
+            .rev()
+            .map(|(topic, index, offset)| ((topic.to_string(), *index), *offset))
+            .collect()
     }
 
     fn limit_prefetch(&self, keeps_one_fetch: bool, size_bytes: usize) {
