@@ -299,20 +299,33 @@ def test_only_the_throttles_of_moves_are_removed(test):
                 equal(cluster[1].wire().produce(topic, 0, wire.batch([bytes(300_000)]))[0], 0, "Produce")
             return topic
 
-        # Permanent throttles. With rates on both brokers, only the mark of a generated plan tells the last from a move.
+        is_generated = False
+        # Permanent throttles. With rates on both brokers, the last two have the form of a move.
         for replicas, values, ids in (([[1]], ["0:3", "0:1,0:2"], [1]), ([[1], [1]], ["0:1,1:1", "5:2"], [1]),
-                                      ([[1, 2]], ["0:1", "0:2"], [1]), ([[1, 2]], ["0:1", "0:2"], [1, 2])):
+                                      ([[1, 2]], ["0:1", "0:2"], [1]), *[([[1, 2]], ["0:1", "0:2"], [1, 2])] * 2):
             topic = cluster.create_topic(replicas, dict(zip(lists, values, strict=True)))
             cluster.alter(ids[-1], dict.fromkeys(rates, 1024), kind=4)
             expect(topic, values, ids)
             write(topic, *replicas)
-            if len(ids) == 2:
+            if len(ids) == 2 and (is_generated := not is_generated):
                 plan.write_text(reassign("generate", topic, "--broker-list", "1,2"))
             for _ in ("the plan", "its rollback"):
                 rollback = reassign("execute", plan, "--throttle", "1MiB").splitlines()[1]
                 check("have no throttles" in reassign("verify", plan) and f"replicas of {topic}-0" in reassign.stderr, reassign.stderr)
                 expect(topic, values, ids)
                 plan.write_text(rollback)
+
+        # A move replaces the permanent throttles only while it lasts.
+        write(topic, [1, 2, 3])
+        reassign("execute", plan, "--throttle", "1MiB")
+        wait_until(lambda: throttles(cluster, topic).get(("3", rates[0])) == "1048576", "the move's rates")
+        reassign("watch", plan)
+        expect(topic, values, ids)
+        check("replaced_throttles" not in plan.read_text(), plan.read_text())
+        for node in ids:
+            cluster.alter(node, dict.fromkeys(rates), kind=4)
+        for name in [it["topic"] for it in Command(cluster, "topic").json("list")]:
+            cluster.delete_topic(name)
 
         # Partition 1 is empty, so its move has ended before the cancellation.
         topic = filled([[1], [2]], {})
@@ -325,11 +338,11 @@ def test_only_the_throttles_of_moves_are_removed(test):
         wildcard, topic = filled([[1]], dict.fromkeys(lists, "*")), cluster.create_topic([[3]])
         write(wildcard, [2])
         reassign("execute", plan, "--throttle", 1024)
-        check("will leave the rates" in reassign.stderr, reassign.stderr)
+        check("also limit its ordinary replication" in reassign.stderr, reassign.stderr)
         write(topic, [1])
         reassign("execute", plan, "--throttle", 1024, "--additional")
         reassign("watch", plan)
-        check("brokers 1 keep their rates" in reassign.stderr, reassign.stderr)
+        check("brokers 1,2 keep their rates" in reassign.stderr, reassign.stderr)
         expect(topic, [], [1, 2])
 
         topic = cluster.create_topic([[1, 3]])
@@ -339,7 +352,7 @@ def test_only_the_throttles_of_moves_are_removed(test):
         for action in ("verify", "watch", "cancel"):
             reassign(action, plan)
             check("broker 3 is not active" in reassign.stderr, reassign.stderr)
-    test.prove("permanent throttles stay, ended moves lose theirs, a move of a topic with * keeps its rates, and a broker may be down")
+    test.prove("permanent throttles stay, ended moves lose theirs, replaced ones return, and a broker may be down")
 
 
 def test_a_plan_may_name_only_the_directory_that_a_replica_gets_anyway(test):

@@ -1,5 +1,6 @@
 //! `weir reassign`: plans, starts, watches and cancels moves of replicas, like `kafka-reassign-partitions.sh`.
 
+mod marks;
 mod placement;
 mod plan;
 mod progress;
@@ -15,6 +16,7 @@ use clap::{Args, Subcommand, value_parser};
 use serde_json::json;
 use weir_client::{Admin, ErrorCode, Reassignment, TopicPartition};
 
+use self::marks::Marks;
 use self::placement::Racks;
 use self::plan::{Dirs, Document, Plan, Unmoved};
 use self::progress::{Progress, State};
@@ -99,7 +101,7 @@ struct PlanFile {
 struct Execute {
     #[command(flatten)]
     file: PlanFile,
-    /// Limit each broker's traffic for the moves to this many bytes per second, such as 50MiB
+    /// Limit each broker's traffic for the moves to this many bytes per second, such as 50MiB; the throttles are noted in the plan's file
     #[arg(long, value_name = "SIZE", value_parser = rate)]
     throttle: Option<u64>,
     /// Start although a reassignment is in progress; with the same plan, this changes the throttle
@@ -127,8 +129,17 @@ fn rate(text: &str) -> Result<u64, &'static str> {
 }
 
 impl PlanFile {
+    fn path(&self) -> Option<&Path> {
+        self.plan.as_deref().or(self.reassignment_json_file.as_deref())
+    }
+
     fn read(&self) -> Result<Option<Document>, String> {
-        self.plan.as_deref().or(self.reassignment_json_file.as_deref()).map(plan::read).transpose()
+        self.path().map(plan::read).transpose()
+    }
+
+    fn note(&self, marks: &Marks) -> Outcome {
+        let Some(path) = self.path() else { return Ok(()) };
+        marks.store(path).map_err(|error| format!("cannot note the throttles in {path:?}: {error}").into())
     }
 
     fn require(&self) -> Result<Document, String> {
@@ -143,8 +154,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, String> {
     match &arguments.action {
         Action::Generate(generate) => generate.run()?,
         Action::Execute(execute) => {
-            let Document { plan, dirs, .. } = execute.file.require()?;
-            execute.admin.run(async |admin, report| execute.start(admin, &plan, &dirs, report).await)?;
+            let file = execute.file.require()?;
+            execute.admin.run(async |admin, report| execute.start(admin, &file, report).await)?;
         }
         Action::List(args) => args.run(async |admin, report| {
             Progress::take(admin, &mut Figures::new(admin, args.timeout()), None).await?.show(report);
@@ -272,7 +283,8 @@ impl Generate {
 }
 
 impl Execute {
-    async fn start(&self, admin: &Admin, plan: &Plan, dirs: &Dirs, report: &mut Report) -> Outcome {
+    async fn start(&self, admin: &Admin, file: &Document, report: &mut Report) -> Outcome {
+        let Document { plan, dirs, .. } = file;
         let ongoing = admin.list_reassignments().await?;
         if !ongoing.is_empty() && !self.additional {
             return Err(
@@ -297,7 +309,8 @@ impl Execute {
         report.line(&plan::to_json(&current, &unmoved, ""));
         let mut is_throttled = false;
         if let Some(rate) = self.throttle {
-            let set = throttle::set(admin, plan, &current, &ongoing, rate).await;
+            let set =
+                throttle::set(admin, file, |marks| self.file.note(marks), &current, &ongoing, rate).await;
             is_throttled =
                 set.map_err(|error| format!("{error}; no move has started, and {THROTTLES_REMAIN}"))?;
             report.line(&match is_throttled {
@@ -342,7 +355,9 @@ impl Finish {
                 code = IN_PROGRESS.into();
                 return Ok(());
             }
-            self.clear_throttles(admin, file, &progress.plan, &progress.ongoing, report).await?;
+            // Without a file, the plan consists of the moves that were in progress.
+            let seen = if file.is_none() { &progress.plan } else { &Plan::new() };
+            self.clear_throttles(admin, file, seen, &progress.ongoing, report).await?;
             match progress.count(State::Differs) as u64 {
                 0 => Ok(()),
                 count => {
@@ -356,7 +371,8 @@ impl Finish {
 
     async fn cancel(&self, admin: &Admin, file: Option<&Document>, report: &mut Report) -> Outcome {
         let mut moving = admin.list_reassignments().await?;
-        let plan = file.map_or_else(|| targets(&moving), |file| file.plan.clone());
+        let seen = targets(&moving);
+        let plan = file.map_or(&seen, |file| &file.plan);
         let wanted =
             Vec::from_iter(moving.keys().filter(|it| plan.contains_key(it)).map(|it| (it.clone(), None)));
         let outcomes = admin.alter_reassignments(&wanted).await?;
@@ -380,7 +396,7 @@ impl Finish {
             report.change(item, "cancelled", outcome.map_err(Into::into), success.as_deref());
         }
         report.line(&format!("Cancelled the reassignment of {}.", counted(cancelled as u64, "partition")));
-        self.clear_throttles(admin, file, &plan, &moving, report).await?;
+        self.clear_throttles(admin, file, &seen, &moving, report).await?;
         // Moves between directories are not cancelled, and must not keep the other moves from being cancelled.
         require_dirs(admin, file.map_or(&Dirs::new(), |file| &file.dirs)).await
     }
@@ -389,26 +405,34 @@ impl Finish {
         &self,
         admin: &Admin,
         file: Option<&Document>,
-        plan: &Plan,
+        seen: &Plan,
         moving: &BTreeMap<TopicPartition, Reassignment>,
         report: &mut Report,
     ) -> Outcome {
         if self.preserve_throttles {
             return Ok(());
         }
-        if plan.is_empty() {
+        if file.is_none() && seen.is_empty() {
             warn(
                 "no reassignment is in progress; to remove the throttles of one that has ended, run `weir reassign verify PLAN`",
             );
             return Ok(());
         }
         if let Some(file) = file {
-            return throttle::clear(admin, plan, &file.unmoved, &Plan::new(), moving, report).await;
+            let is_used_up = throttle::clear(admin, file, seen, &Plan::new(), moving, report).await?;
+            // Marks that stayed would undo later changes of the throttles.
+            return if is_used_up && file.marks != Marks::default() {
+                self.file.note(&Marks::default())
+            } else {
+                Ok(())
+            };
         }
+        let plan = seen;
         let topics = partitions::topics_of(plan.keys());
         let neighbors = (partitions::resolve(admin, &[]).await?.into_iter())
             .filter(|(it, _)| topics.contains(&*it.topic) && !plan.contains_key(it))
             .map(|(partition, it)| (partition, it.replicas));
-        throttle::clear(admin, plan, &Unmoved::new(), &neighbors.collect(), moving, report).await
+        let file = Document { plan: plan.clone(), ..Document::default() };
+        throttle::clear(admin, &file, seen, &neighbors.collect(), moving, report).await.map(drop)
     }
 }

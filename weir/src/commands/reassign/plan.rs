@@ -6,6 +6,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 use weir_client::TopicPartition;
 
+use super::marks::{self, Marks};
 use crate::commands::connection::read_text;
 
 /// The size limit of a plan, which is enough for about 200,000 partitions.
@@ -27,11 +28,15 @@ pub(super) struct Document {
     pub(super) plan: Plan,
     pub(super) dirs: Dirs,
     pub(super) unmoved: Unmoved,
+    pub(super) marks: Marks,
+}
+
+pub(super) fn text(path: &Path) -> Result<String, String> {
+    read_text(path, MAX_PLAN_BYTES)
 }
 
 pub(super) fn read(path: &Path) -> Result<Document, String> {
-    parse(read_text(path, MAX_PLAN_BYTES)?.as_bytes())
-        .map_err(|reason| format!("cannot use {path:?}: {reason}"))
+    parse(text(path)?.as_bytes()).map_err(|reason| format!("cannot use {path:?}: {reason}"))
 }
 
 /// The plan as JSON, with a line for each partition if `separator` is a line break.
@@ -84,7 +89,10 @@ fn parse(bytes: &[u8]) -> Result<Document, String> {
             return Err(format!("{partition} is listed twice"));
         }
     }
-    Ok(Document { plan, dirs, unmoved })
+    let marks = serde_json::from_value::<Option<Marks>>(document[marks::FIELD].clone()).map_err(|error| {
+        format!("its {:?} is not as `weir reassign execute` writes it: {error}", marks::FIELD)
+    })?;
+    Ok(Document { plan, dirs, unmoved, marks: marks.unwrap_or_default() })
 }
 
 fn parse_entry(entry: &Value) -> Option<(TopicPartition, Vec<i32>)> {
@@ -104,7 +112,10 @@ mod tests {
     fn fuzz_plan(data: &[u8]) {
         if let Ok(read) = parse(data) {
             let written = to_json(&read.plan, &read.unmoved, "\n");
-            assert_eq!(parse(written.as_bytes()), Ok(Document { dirs: Dirs::new(), ..read }));
+            assert_eq!(
+                parse(written.as_bytes()),
+                Ok(Document { dirs: Dirs::new(), marks: Marks::default(), ..read })
+            );
         }
     }
 
@@ -121,8 +132,23 @@ mod tests {
         let partition = TopicPartition::new("a", 1);
         let dirs = [(2, [(partition.clone(), "/data".to_owned())].into())].into();
         let plan = [(partition, vec![2, 1])].into();
-        assert_eq!(parse(OF_KAFKA.as_bytes()), Ok(Document { plan, dirs, unmoved: Unmoved::new() }));
+        assert_eq!(parse(OF_KAFKA.as_bytes()), Ok(Document { plan, dirs, ..Document::default() }));
         weir_testkit::fuzz(&[OF_KAFKA.into()], 3000, fuzz_plan);
+    }
+
+    #[test]
+    fn marks_are_stored_beside_the_plan_and_removed_again() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, OF_KAFKA).unwrap();
+        let marks = Marks {
+            replicas: [("a".to_owned(), [(1, [[1].into(), [].into()])].into())].into(),
+            rates: [(2, [("leader.replication.throttled.rate".to_owned(), "7".to_owned())].into())].into(),
+        };
+        for marks in [marks, Marks::default()] {
+            marks.store(file.path()).unwrap();
+            assert_eq!(read(file.path()), Ok(Document { marks, ..parse(OF_KAFKA.as_bytes()).unwrap() }));
+            weir_testkit::fuzz(&[std::fs::read(&file).unwrap()], 3000, fuzz_plan);
+        }
     }
 
     #[test]

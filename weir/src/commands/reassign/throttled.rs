@@ -1,7 +1,7 @@
 //! A topic's lists of throttled replicas, and which of their entries belong to a plan.
 //!
-//! Nothing records who has written an entry, and most plans do not say which of their partitions move. The entries of a move are
-//! therefore recognized by their form.
+//! The cluster does not record who has written an entry. Without the marks of `execute`, entries belong to a plan only if their
+//! form proves it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -94,6 +94,11 @@ impl Throttled {
         changed.map(change).collect()
     }
 
+    /// A partition's sources and destinations.
+    pub(super) fn sides(&self, partition: i32) -> [Brokers; 2] {
+        self.0.each_ref().map(|list| list.get(partition))
+    }
+
     /// The brokers that a partition's entries name.
     pub(super) fn brokers(&self, partition: i32) -> Brokers {
         self.0.iter().flat_map(|list| list.get(partition)).collect()
@@ -114,26 +119,27 @@ impl Throttled {
 
     /// Whether a partition's entries are those of a move: it has sources, and other brokers as destinations.
     pub(super) fn is_move(&self, partition: i32) -> bool {
-        let [sources, destinations] = self.0.each_ref().map(|list| list.get(partition));
+        let [sources, destinations] = self.sides(partition);
         !sources.is_empty() && !destinations.is_empty() && sources.is_disjoint(&destinations)
     }
 
     /// Whether a partition's entries are those of a move to `target`, whose destinations are exactly the replicas that it gains.
     /// If no source has left the partition, a permanent throttle of its leader and followers has that form too. The entries then
-    /// count only if all their brokers are `rated`, as a move leaves them.
-    pub(super) fn is_move_to(&self, partition: i32, target: &[i32], rated: &Brokers) -> bool {
-        let [sources, destinations] = self.0.each_ref().map(|list| list.get(partition));
+    /// count only if the move `is_known` to have been throttled or in progress.
+    pub(super) fn is_move_to(&self, partition: i32, target: &[i32], is_known: bool) -> bool {
+        let [sources, destinations] = self.sides(partition);
         let target = Brokers::from_iter(target.iter().copied());
         self.is_move(partition)
             && destinations == &target - &sources
-            && (!sources.is_subset(&target) || target.is_subset(rated))
+            && (!sources.is_subset(&target) || is_known)
     }
 
     /// The partitions whose entries were written for a plan, which has these `targets` in the topic. Kafka's tool also lists
     /// the replicas of each partition that gains none as sources, and always replaces both lists.
-    pub(super) fn of_plan(&self, targets: &[(i32, &[i32])], rated: &Brokers) -> Vec<i32> {
+    pub(super) fn of_plan(&self, targets: &[(i32, &[i32])], is_known: impl Fn(i32) -> bool) -> Vec<i32> {
         let [sources, destinations] = &self.0;
-        let is_move = |(partition, target): &(i32, &[i32])| self.is_move_to(*partition, target, rated);
+        let is_move =
+            |(partition, target): &(i32, &[i32])| self.is_move_to(*partition, target, is_known(*partition));
         let is_of_kafkas_tool = |it @ (partition, target): &(i32, &[i32])| {
             let is_listed = sources.get(*partition).is_superset(&target.iter().copied().collect());
             is_move(it) || (is_listed && destinations.get(*partition).is_empty())
@@ -188,7 +194,7 @@ mod tests {
             (Some("*"), None, &[]),
         ] {
             assert_eq!(
-                lists([sources, destinations]).of_plan(&targets, &[1, 3].into()),
+                lists([sources, destinations]).of_plan(&targets, |partition| partition == 0),
                 expected,
                 "{sources:?} {destinations:?}"
             );
