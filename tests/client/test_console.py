@@ -122,7 +122,7 @@ def test_arguments_of_other_tools_work_or_name_their_replacement(t):
     for given, tip in (
         ("consume -f %s", "--format json"),
         ("consume -Z", "null.literal=NULL"),
-        ("consume -o e@1", "an end time"),
+        ("consume t -o e@soon", "a duration before now"),
         ("consume --formatter a.B", "Java formatters"),
         ("consume --value-deserializer a.B", "base64"),
         ("consume -P", "weir produce"),
@@ -238,7 +238,7 @@ def test_the_text_formats_are_those_of_kafkas_tools(t):
 @pytest.mark.seconds(2)
 def test_kcats_flags_and_json(t):
     from confluent_kafka import Consumer, TopicPartition
-    topic, copy, binary = t.topic(), t.topic(), bytes(range(256))
+    topic, copy, binary = t.topic(retention_ms=-1), t.topic(retention_ms=-1), bytes(range(256))
     produce(t, topic, b"k=v;gone=;", "-K", "=", "-D", ";", "-Z", "-H", "h=1", "-H", "null")
     equal(consume(t, topic, "-K", r"\t", "-D", r"\x00"), b"k\tv\0gone\tnull\0", "-K and -D")
     encoded = base64.b64encode(binary).decode()
@@ -284,16 +284,17 @@ def test_a_group_commits_what_was_written(t):
     for number in (signal.SIGINT, signal.SIGTERM):
         process = start(t, "consume", *arguments)
         wait_blocked(process)
+        printed += os.read(process.stdout.fileno(), 1000)
         process.send_signal(number)
         process.wait(WAIT)
-        printed += finish(process)
         equal((committed(t, group), members(t, group)), ({0: len(printed) / 100}, []), f"after {number.name} with a full pipe")
+        finish(process)
     with open("/dev/full", "wb") as full:
         fails(start(t, "consume", *arguments, stdout=full), "standard output", "No space left")
     finish(start(t, "consume", *arguments, "-c", 5, "-X", "enable.auto.commit=false"))
     equal(printed + finish(start(t, "consume", *arguments, "-e")), data, "the output of all runs")
     equal(committed(t, group), {0: 5000}, "at the end")
-    t.prove("runs ended by a count, SIGINT, SIGTERM and a full disk print each record exactly once, and leave the group")
+    t.prove("runs ended by a count, SIGINT, SIGTERM and a full disk commit exactly what was read, and leave the group")
 
 
 @on(WEIR)
@@ -307,7 +308,7 @@ def test_a_closed_pipe_ends_quietly(t):
         equal(os.read(process.stdout.fileno(), 100), numbered(1), "the first line")
         process.stdout.close()
         equal((process.wait(WAIT), process.stderr.read(), members(t, group)), (0, b"", []), "exit code, standard error and members")
-        check(1 <= committed(t, group)[0] <= min(count, 65536 // 100 + 1), "more was committed than a pipe holds:", committed(t, group))
+        equal(committed(t, group), {0: 1}, "the offset")
     t.prove("both on an idle topic and in a backlog")
 
 
@@ -331,8 +332,9 @@ def test_a_blocked_member_stays_in_its_group_and_hands_over(t):
     wait_until(lambda: committed(t, group) == {0: 3000, 1: 3000}, lambda: f"periodic commits: {committed(t, group)}")
     second.terminate()
     finish(second)
-    equal(sorted((finish(blocked) + (t.scratch / "second").read_bytes()).split()), numbered(6000).split(), "the output of both")
-    t.prove("a member with a full pipe takes part in a rebalance; no record is lost or repeated")
+    finish(blocked)
+    equal(sorted((t.scratch / "second").read_bytes().split()), numbered(6000).split(), "the output of the member that has a reader")
+    t.prove("a member with a full pipe takes part in a rebalance, and hands over all that nobody has read")
 
 
 @on(WEIR)

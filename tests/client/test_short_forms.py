@@ -122,9 +122,9 @@ def test_the_manuals_copy_leaves_out_aborted_records(t):
         producer.produce("orders", value)
         producer.flush(WAIT)
         end(WAIT)
-    [pipeline] = re.findall(r"(?m)^weir consume .*\| weir produce .*", (brokers.ROOT / "docs/reference/console.md").read_text("utf-8"))
+    [command] = re.findall(r"(?m)^weir topic copy -b old:9092 .*", (brokers.ROOT / "docs/reference/console.md").read_text("utf-8"))
     target = Weir(t).bootstrap
-    t.run("bash", "-o", "pipefail", "-c", pipeline.replace("weir ", f"{t.weir} ").replace("old:9092", t.bootstrap).replace("new:9092", target))
+    t.run("bash", "-c", command.replace("weir ", f"{t.weir} ").replace("old:9092", t.bootstrap).replace("new:9092", target))
     # Records without a key may land in different partitions.
     equal(sorted(t.run(t.weir, "consume", "-b", target, "orders", "-e").split()), ["first", "last"], "the copy")
     t.prove("the copy has only the committed records")

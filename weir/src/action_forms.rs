@@ -56,7 +56,13 @@ fn flag_from_word(command: &Command, arguments: &mut Vec<OsString>) -> Option<()
         _ => return Some(()),
     };
     for &index in names {
-        let name = std::mem::replace(&mut arguments[index], option.into());
+        // No topic's name has an equals sign.
+        let is_setting =
+            command.get_name() == "config" && arguments[index].as_encoded_bytes().contains(&b'=');
+        let name = std::mem::replace(
+            &mut arguments[index],
+            if is_setting { "--setting-as-word=" } else { option }.into(),
+        );
         arguments[index].push(name);
     }
     if option == "--group=" && !names.is_empty() {

@@ -83,7 +83,7 @@ enum Command {
     Demo(commands::demo::Arguments),
     /// Show a cluster's brokers, quorum and under-replicated partitions, or wait until it is healthy
     Cluster(commands::cluster::Arguments),
-    /// Create, list, describe, extend and delete topics
+    /// Create, list, describe, extend, copy and delete topics
     Topic(commands::topic::Arguments),
     /// List and delete consumer groups, show their lag and members, and reset their offsets
     Group(commands::group::Arguments),

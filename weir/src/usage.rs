@@ -123,7 +123,7 @@ fn other_tools_tip(command: &str, argument: &str) -> Option<&'static str> {
         }
         ("consume" | "group", "-g") => "name the group with -G",
         ("consume", "-n" | "--num") => "limit the number of records with --max-messages",
-        ("consume", "--read-committed") => "write --isolation-level read_committed",
+        ("consume", "--read-committed") => "that is the default, which --isolation-level changes",
         ("consume", "-r" | "--regex") => "give the pattern with --include",
         ("produce", "--line-reader" | "--reader-config") => {
             "Java readers cannot run here; the input is that of Kafka's default one, which --property configures"

@@ -29,7 +29,7 @@ pub(super) struct AdminArgs {
     #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u32).range(1..), help_heading = "Connection")]
     timeout: Option<u32>,
     #[command(flatten)]
-    connection: ConnectionArgs,
+    pub(super) connection: ConnectionArgs,
 }
 
 impl AdminArgs {

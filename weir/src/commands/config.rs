@@ -60,6 +60,9 @@ pub(crate) struct Arguments {
     /// Configs to set; a value with commas goes in square brackets
     #[arg(long, value_name = "NAME=VALUE,…", group = "change", value_parser = settings)]
     add_config: Vec<Settings>,
+    /// Only to suggest --add-config for a word of the form NAME=VALUE
+    #[arg(long, hide = true, group = "change")]
+    setting_as_word: Vec<String>,
     /// A Java properties file of configs to set
     #[arg(long, value_name = "FILE", group = "change")]
     add_config_file: Option<PathBuf>,
@@ -106,6 +109,12 @@ fn settings(mut text: &str) -> Result<Settings, String> {
 
 /// Runs the command.
 pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
+    if !arguments.setting_as_word.is_empty() {
+        wrong_arguments(&format!(
+            "to set a config, write --add-config {}",
+            arguments.setting_as_word.join(",")
+        ));
+    }
     let resource = arguments.resource();
     if let Some(resource) = resource.as_ref().filter(|_| arguments.alter) {
         let changes = arguments.changes()?;

@@ -21,7 +21,7 @@ const BOOTSTRAP_SERVERS: &str = "bootstrap.servers";
 static IMPLICIT_ADDRESS: OnceLock<(String, String)> = OnceLock::new();
 
 /// How to reach a cluster.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct ConnectionArgs {
     /// Bootstrap servers (weir or Kafka) [default: $WEIR_BOOTSTRAP_SERVER, or 127.0.0.1:9092]
     #[arg(long, short = 'b', visible_alias = "bootstrap", alias = "broker-list")]
@@ -40,6 +40,9 @@ pub(crate) struct ConnectionArgs {
         help_heading = "Connection"
     )]
     command_property: Vec<(String, String)>,
+    /// Whether these are the arguments of a second cluster, to which the environment's variables do not apply.
+    #[arg(skip)]
+    is_second: bool,
 }
 
 /// The value of an environment variable. An empty one counts as unset.
@@ -59,6 +62,29 @@ pub(crate) fn with_address_advice(message: String) -> String {
 }
 
 impl ConnectionArgs {
+    /// The connection to a second cluster. With an address or a file of its own, it takes no credentials from this one. Without
+    /// an address, it is this cluster.
+    pub(crate) fn second(
+        &self,
+        address: Option<String>,
+        file: Option<PathBuf>,
+        typed: Vec<(String, String)>,
+    ) -> Result<Self, String> {
+        let has_servers =
+            |properties: &[(String, String)]| properties.iter().any(|(name, _)| name == BOOTSTRAP_SERVERS);
+        let from_file = file.as_deref().map(read_properties).transpose()?.unwrap_or_default();
+        let has_address = address.is_some() || has_servers(&typed) || has_servers(&from_file);
+        if !has_address && file.is_none() {
+            return Ok(Self {
+                command_property: [self.command_property.clone(), typed].concat(),
+                ..self.clone()
+            });
+        }
+        let own = self.properties()?.into_iter().find(|(name, _)| name == BOOTSTRAP_SERVERS);
+        let bootstrap_server = if has_address { address } else { own.map(|(_, servers)| servers) };
+        Ok(Self { bootstrap_server, command_config: file, command_property: typed, is_second: true })
+    }
+
     /// Whether the user has typed `--bootstrap-server`.
     pub(crate) fn has_address(&self) -> bool {
         self.bootstrap_server.is_some()
@@ -73,16 +99,19 @@ impl ConnectionArgs {
     /// the variable for the address, the variable for the file, and the default address.
     fn properties(&self) -> Result<Vec<(String, String)>, String> {
         let address = |servers: &str| (BOOTSTRAP_SERVERS.to_owned(), servers.to_owned());
-        let (mut inherited, mut typed) = match (&self.command_config, variable(FILE_VARIABLE)) {
-            (Some(path), _) => (Vec::new(), read_properties(path)?),
-            (None, Some(path)) => (
-                read_properties(path.as_ref()).map_err(|error| format!("{FILE_VARIABLE}: {error}"))?,
-                Vec::new(),
-            ),
-            (None, None) => Default::default(),
-        };
-        // The variable's file is often an application's, and a look at a topic must not move that application's offsets.
-        inherited.retain(|(name, _)| name != "group.id");
+        let (mut inherited, mut typed) =
+            match (&self.command_config, variable(FILE_VARIABLE).filter(|_| !self.is_second)) {
+                (Some(path), _) => (Vec::new(), read_properties(path)?),
+                (None, Some(path)) => (
+                    read_properties(path.as_ref()).map_err(|error| format!("{FILE_VARIABLE}: {error}"))?,
+                    Vec::new(),
+                ),
+                (None, None) => Default::default(),
+            };
+        // A file is often an application's, and a look at a topic must not move that application's offsets.
+        for file in [&mut inherited, &mut typed] {
+            file.retain(|(name, _)| name != "group.id");
+        }
         typed.extend(
             self.command_property.iter().cloned().chain(self.bootstrap_server.as_deref().map(address)),
         );

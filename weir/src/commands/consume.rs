@@ -6,9 +6,11 @@ use std::time::Duration;
 use clap::Args;
 use weir_client::{ClientConfig, ConsumerConfig, OffsetReset};
 
+use super::admin::wrong_arguments;
 use super::connection::{ConnectionArgs, block_on, name_value, warn};
+use super::offsets::time_ms;
 use crate::console::consume::Options;
-use crate::console::{self, Delimiter, Format, GroupOptions, Start, Topics, flag};
+use crate::console::{self, Delimiter, Format, GroupOptions, Start, Topics, Until, flag};
 
 const INSTANCE_ID: &str = "group.instance.id";
 
@@ -16,6 +18,7 @@ const EXAMPLES: &str = "\
 Examples:
   weir consume orders -e                    all records, then exit
   weir consume orders -o -5 -e -K:          the last five of each partition, with keys
+  weir consume orders -o s@2h -o e@90m      from two hours ago until 90 minutes ago
   weir consume orders payments -G billing --format json
   weir consume -b broker-1:9092 -t orders --from-beginning --max-messages 10 --buffer-memory 16MiB
 
@@ -35,18 +38,22 @@ pub(crate) struct Arguments {
     /// Read all topics whose whole name matches, including those created later
     #[arg(long, alias = "whitelist", value_name = "REGEX", conflicts_with_all = ["topics", "topic", "partition"], value_parser = pattern)]
     include: Option<String>,
-    /// Join this consumer group, and commit what has been printed [default: no group]
+    /// Join this consumer group, and commit what the output's reader has taken [default: no group]
     #[arg(long, short = 'G', conflicts_with = "partition")]
     group: Option<String>,
     /// Read only this partition
     #[arg(long, short, value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
-    /// Start at: beginning, end, stored, an offset, -COUNT from the end, or s@MILLISECONDS [default: stored in a group, else
-    /// end, or beginning with --exit]
-    #[arg(long, short, allow_negative_numbers = true)]
-    offset: Option<Start>,
+    /// Start at: beginning, end, stored, an offset, -COUNT from the end, or s@TIME [default: stored in a group, else end, or
+    /// beginning with --exit or an end]. A second -o e@TIME stops before that time. TIME is milliseconds since 1970, a time such as
+    /// 2025-01-31T08:00 (UTC unless it has an offset), or a duration before now such as 90m
+    #[arg(long, short, allow_negative_numbers = true, value_parser = bound)]
+    offset: Vec<Bound>,
+    /// Stop each partition before this offset
+    #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
+    end_offset: Option<i64>,
     /// Start at the first record, unless the group has a committed offset
-    #[arg(long, conflicts_with = "offset")]
+    #[arg(long)]
     from_beginning: bool,
     /// Exit after this many records; -1 for no limit
     #[arg(long, short = 'c', value_name = "COUNT", allow_negative_numbers = true, value_parser = clap::value_parser!(i64).range(-1..))]
@@ -57,7 +64,7 @@ pub(crate) struct Arguments {
     /// Exit after the records that exist now
     #[arg(long, short)]
     exit: bool,
-    /// Which records of transactions are printed [default: read_uncommitted]
+    /// Which records of transactions are printed [default: read_committed]
     #[arg(long, value_name = "LEVEL", value_parser = ["read_uncommitted", "read_committed"])]
     isolation_level: Option<String>,
     /// The hard limit for fetched and decompressed records, such as 16MiB [default: 100MiB]
@@ -88,6 +95,20 @@ pub(crate) struct Arguments {
     connection: ConnectionArgs,
 }
 
+/// A value of `--offset`.
+#[derive(Debug, Clone, Copy)]
+enum Bound {
+    Start(Start),
+    EndMs(i64),
+}
+
+fn bound(text: &str) -> Result<Bound, &'static str> {
+    match text.strip_prefix("e@") {
+        Some(time) => time_ms(time).map(Bound::EndMs),
+        None => text.parse().map(Bound::Start),
+    }
+}
+
 fn property(text: &str) -> Result<(String, String), String> {
     let (name, value) = name_value(text)?;
     Format::default().set(&name, &value).map(|()| (name, value))
@@ -104,7 +125,33 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
 }
 
 impl Arguments {
+    /// The start, and the time of the end. It exits with 2 if they do not form a range.
+    fn range(&self) -> (Option<Start>, Option<i64>) {
+        let (mut start, mut end_ms) = (self.from_beginning.then_some(Start::Beginning), None);
+        for bound in &self.offset {
+            let is_repeated = match *bound {
+                Bound::Start(given) => start.replace(given).is_some(),
+                Bound::EndMs(ms) => end_ms.replace(ms).is_some(),
+            };
+            if is_repeated {
+                wrong_arguments(
+                    "give one start with --offset or --from-beginning, and at most one end with --offset e@TIME",
+                );
+            }
+        }
+        match (start, end_ms, self.end_offset) {
+            (Some(Start::TimestampMs(start)), Some(end), _) | (Some(Start::Offset(start)), _, Some(end))
+                if end < start =>
+            {
+                wrong_arguments(&format!("the end {end} is before the start {start}"))
+            }
+            _ => (start, end_ms),
+        }
+    }
+
     fn options(&self) -> Result<Options, String> {
+        let (start, end_ms) = self.range();
+        let until = Until::new(self.end_offset, end_ms);
         let (mut config, mut admin_config) = (ConsumerConfig::default(), ClientConfig::default());
         let mut given = std::collections::BTreeMap::new();
         let mut ignores_instance_id = false;
@@ -145,17 +192,20 @@ impl Arguments {
         }
 
         let has_reset = given.contains_key("auto.offset.reset");
-        let start = match self.offset.or(self.from_beginning.then_some(Start::Beginning)) {
+        let start = match start {
             Some(Start::Stored) if group.is_none() => return Err("--offset stored needs --group".to_owned()),
             Some(start) => start,
             None if group.is_some() || has_reset => Start::Stored,
             // From the end, there would be nothing to print before the exit.
-            None if self.exit => Start::Beginning,
+            None if self.exit || until.is_set() => Start::Beginning,
             None => Start::End,
         };
         config = match (group, start) {
             (Some(_), _) if self.partition.is_some() => {
                 return Err("--partition cannot be used with a group.id".to_owned());
+            }
+            (Some(_), _) if until.is_set() => {
+                return Err("an end time or offset cannot be used with a group".to_owned());
             }
             (_, Start::Stored) => config,
             (Some(_), Start::Beginning) => config.auto_offset_reset(OffsetReset::Earliest),
@@ -181,15 +231,17 @@ impl Arguments {
                 .clone()
                 .map_or_else(|| Topics::Named(names, self.partition), Topics::Matching),
             start,
+            until,
             group,
             discovery_interval: interval("metadata.max.age.ms"),
             format: self.format()?,
             max_records: self.max_messages.and_then(|count| count.try_into().ok()).unwrap_or(u64::MAX),
             idle_timeout: self.timeout_ms.map(Duration::from_millis),
-            exit_at_end: self.exit,
+            // A range that is over would otherwise wait for a later record in each idle partition.
+            exit_at_end: self.exit || end_ms.is_some_and(|ms| ms <= jiff::Timestamp::now().as_millisecond()),
             reads_committed: given
                 .get("isolation.level")
-                .is_some_and(|it| it.eq_ignore_ascii_case("read_committed")),
+                .is_none_or(|it| it.eq_ignore_ascii_case("read_committed")),
             skip_errors: self.skip_message_on_error,
         })
     }

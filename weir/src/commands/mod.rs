@@ -9,6 +9,7 @@ pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod connection;
 pub(crate) mod consume;
+mod copy;
 #[cfg(feature = "broker")]
 pub(crate) mod demo;
 pub(crate) mod doctor;
@@ -21,7 +22,7 @@ pub(crate) mod image;
 pub(crate) mod leaders;
 #[cfg(feature = "broker")]
 pub(crate) mod log;
-mod offsets;
+pub(crate) mod offsets;
 mod old_records;
 mod partitions;
 pub(crate) mod plan;
@@ -36,6 +37,7 @@ pub(crate) mod produce;
 pub(crate) mod quota;
 pub(crate) mod reassign;
 pub(crate) mod records;
+pub(crate) mod retention;
 #[cfg(feature = "broker")]
 pub(crate) mod server;
 #[cfg(feature = "broker")]

@@ -39,6 +39,14 @@ pub(super) fn ago_ms(text: &str) -> Result<i64, String> {
         .ok_or_else(|| "expected days, hours, minutes and seconds, such as PT1H30M, P2D or 90m".to_owned())
 }
 
+/// Parses milliseconds since the epoch, a date and time, or a duration before now.
+pub(crate) fn time_ms(text: &str) -> Result<i64, &'static str> {
+    let ms = text.parse().ok().filter(|ms| *ms >= 0);
+    ms.or_else(|| datetime_ms(text).ok()).or_else(|| ago_ms(text).ok()).ok_or(
+        "expected milliseconds since 1970, a time such as 2025-01-31T08:00, or a duration before now such as 90m",
+    )
+}
+
 /// The log of each partition. It fails unless every leader reports both ends.
 pub(super) async fn logs(
     admin: &Admin,

@@ -15,7 +15,7 @@ use weir_client::{Consumer, Error, Record, TopicPartition};
 use super::admin::{AdminArgs, Outcome};
 
 const POLL_TIMEOUT: Duration = Duration::from_millis(50);
-const POLL_RECORDS: usize = 20_000;
+const POLL_RECORDS: u64 = 20_000;
 const POLL_BYTES: usize = 4 << 20;
 
 /// Where the reading of a partition has stopped.
@@ -54,7 +54,8 @@ pub(super) async fn read(
     let (mut read_bytes, mut progressed) = (0, Instant::now());
     while !reading.ranges.is_empty() {
         let (unfinished, left) = (reading.ranges.len(), reading.offsets_left());
-        match consumer.poll_batch(POLL_RECORDS, POLL_BYTES, POLL_TIMEOUT).await {
+        // A poll that asked for more records than are left would wait for its whole timeout.
+        match consumer.poll_batch(left.clamp(1, POLL_RECORDS) as usize, POLL_BYTES, POLL_TIMEOUT).await {
             Ok(records) => {
                 read_bytes += records.iter().map(|record| record.size_bytes() as u64).sum::<u64>();
                 records.iter().for_each(|record| reading.examine(record));

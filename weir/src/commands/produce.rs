@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use weir_client::ProducerConfig;
+use weir_client::{ClientConfig, ProducerConfig};
 
 use super::admin::wrong_arguments;
 use super::connection::{ConnectionArgs, block_on, name_value};
@@ -155,13 +155,15 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
         wrong_arguments(ONE_TOPIC)
     };
     let (mut config, mut topic_timeout) = (ProducerConfig::default(), TOPIC_TIMEOUT);
-    let mut is_transactional = false;
+    let (mut admin_config, mut is_transactional) = (ClientConfig::default(), false);
     let mut set = |name: &str, value: &str| {
         match name {
             "max.block.ms" => topic_timeout = Duration::MAX,
             "transactional.id" => is_transactional = !value.trim().is_empty(),
             _ => {}
         }
+        // The admin client takes only the properties that all clients share.
+        let _ = admin_config.set(name, value);
         config.set(name, value).map(drop)
     };
     arguments.connection.apply(&mut set)?;
@@ -180,6 +182,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
     };
     let options = Options {
         topic: topic.clone(),
+        admin_config,
         topic_timeout,
         partition: arguments.partition,
         parser: arguments.parser()?,

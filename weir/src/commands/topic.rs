@@ -1,4 +1,4 @@
-//! `weir topic`: creates, lists, describes, extends and deletes topics, with the flags of `kafka-topics.sh`.
+//! `weir topic`: creates, lists, describes, extends, copies and deletes topics, with the flags of `kafka-topics.sh`.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +12,15 @@ use weir_client::{
 
 use super::admin::{AdminArgs, Outcome, Report, commas, wrong_arguments};
 use super::connection::name_value;
+use super::copy::{self, CopyArgs};
 use super::figures::{Figures, Moves};
 
 const EXAMPLES: &str = "\
 Examples:
   weir topic create orders --partitions 3 --config retention.ms=86400000
   weir topic describe 'orders.*'
+  weir topic copy orders orders-replay --since 2h
+  weir topic copy -b old:9092 orders orders --target-bootstrap-server new:9092
   weir topic delete orders payments
   weir topic -b broker-1:9092 --alter --topic orders --partitions 6
 
@@ -27,8 +30,8 @@ To delete only a topic's old records, use `weir records delete`.";
 #[derive(Debug, Args)]
 #[command(
     after_help = EXAMPLES,
-    group = ArgGroup::new("action").required(true).args(["list", "describe", "create", "alter", "delete"]),
-    group = ArgGroup::new("filter").multiple(true).conflicts_with_all(["list", "create", "alter", "delete"]),
+    group = ArgGroup::new("action").required(true).args(["list", "describe", "create", "alter", "copy", "delete"]),
+    group = ArgGroup::new("filter").multiple(true).conflicts_with_all(["list", "create", "alter", "copy", "delete"]),
 )]
 pub(crate) struct Arguments {
     /// List the topics' names
@@ -43,6 +46,10 @@ pub(crate) struct Arguments {
     /// Increase the number of partitions
     #[arg(long, requires = "topic")]
     alter: bool,
+    /// Copy the committed records of the first topic to the second, which is created if it does not exist
+    #[arg(long, requires = "topic")]
+    #[arg(conflicts_with_all = ["partitions", "replica_assignment", "if_not_exists", "if_exists", "exclude_internal"])]
+    copy: bool,
     /// Delete topics and their records
     #[arg(long, requires = "topic")]
     delete: bool,
@@ -53,7 +60,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(i32).range(1..), allow_negative_numbers = true)]
     #[arg(conflicts_with_all = ["list", "describe", "delete"])]
     partitions: Option<i32>,
-    /// The number of replicas of each partition [default: the broker's default.replication.factor]
+    /// The number of replicas of each partition [default: the broker's default.replication.factor, or that of a copy's source]
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(i16).range(1..), allow_negative_numbers = true)]
     #[arg(conflicts_with_all = ["list", "describe", "alter", "delete", "replica_assignment"])]
     replication_factor: Option<i16>,
@@ -94,6 +101,8 @@ pub(crate) struct Arguments {
     #[arg(conflicts_with_all = ["under_replicated_partitions", "unavailable_partitions"])]
     #[arg(conflicts_with_all = ["under_min_isr_partitions", "at_min_isr_partitions"])]
     topics_with_overrides: bool,
+    #[command(flatten)]
+    copying: CopyArgs,
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -162,6 +171,18 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
     let assigned = replica_assignment.len();
     if let Some(count) = partitions.filter(|count| assigned > 0 && usize::try_from(*count) != Ok(assigned)) {
         wrong_arguments(&format!("--partitions is {count}, but --replica-assignment lists {assigned}"));
+    }
+    if arguments.copy {
+        let [source, target] = &topic[..] else {
+            wrong_arguments("name two topics: weir topic copy SOURCE TARGET")
+        };
+        let Arguments { admin, copying, config, replication_factor, .. } = arguments;
+        return copy::run(
+            admin,
+            copying,
+            source,
+            &copy::Target { name: target, configs: config, replication_factor: *replication_factor },
+        );
     }
     if arguments.create {
         return arguments.admin.run(async |admin, report| {

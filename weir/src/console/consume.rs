@@ -15,7 +15,7 @@ use weir_client::{
 use super::group::Member;
 use super::printer::Printer;
 use super::source::{Ends, Source};
-use super::{Format, GroupOptions, Signals, Start, Topics, show_warnings};
+use super::{Format, GroupOptions, Signals, Start, Topics, Until, show_warnings};
 use crate::commands::connection::warn;
 
 /// The longest wait for records or for the printer before the other conditions are checked.
@@ -28,15 +28,20 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long `weir consume` waits to learn whether the partition leaders are reachable. It exceeds the default connection
 /// timeout.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long the exit waits for the pipe's reader before a warning says so.
+const READER_WARNING_DELAY: Duration = Duration::from_secs(10);
+
+const EMPTY_RANGE: &str = "the range has none";
 
 /// The options of `weir consume`: which records to read, and when to stop.
 #[derive(Debug)]
 pub(crate) struct Options {
     pub(crate) config: ConsumerConfig,
-    /// The configuration of the admin client that lists the topics that match a pattern.
+    /// The configuration of the admin client that lists the topics that match a pattern, and finds open transactions.
     pub(crate) admin_config: ClientConfig,
     pub(crate) topics: Topics,
     pub(crate) start: Start,
+    pub(crate) until: Until,
     pub(crate) group: Option<GroupOptions>,
     /// Without a group, how often to look for new partitions.
     pub(crate) discovery_interval: Duration,
@@ -53,20 +58,28 @@ pub(crate) struct Options {
 /// see the consumer's positions between a poll and the printer's receiving its records.
 pub(crate) async fn run(options: Options) -> Result<(), String> {
     let mut consumer = Consumer::connect(options.config.clone()).await.map_err(|error| error.to_string())?;
-    let printer = Printer::start(options.format.clone(), options.max_records)
+    let commits = options.group.is_some_and(|group| group.commits);
+    let printer = Printer::start(options.format.clone(), options.max_records, commits)
         .map_err(|error| format!("cannot write to standard output: {error}"))?;
     let member = options.group.map(|group| Member::new(group, printer.clone()));
     show_warnings();
     let discovered = begin(&mut consumer, &options, member.as_ref()).await?;
     let mut signals = Signals::install()?;
-    let commits = member.clone().map(|member| tokio::spawn(member.commit_periodically(consumer.handle())));
-    let (outcome, is_signalled) = tokio::select! {
-        outcome = print(&mut consumer, &options, &printer, member.as_ref(), discovered) => (outcome, false),
-        () = output_closed() => (Ok(()), false),
-        () = signals.next() => (Ok(()), true),
+    let committer = member.clone().map(|member| tokio::spawn(member.commit_periodically(consumer.handle())));
+    let mut outcome = Ok(());
+    let print_all = async {
+        outcome = print(&mut consumer, &options, &printer, member.as_ref(), discovered).await;
+        if commits {
+            wait_for_reader(&mut consumer, &printer).await;
+        }
+    };
+    let is_signalled = tokio::select! {
+        () = print_all => false,
+        () = output_closed() => false,
+        () = signals.next() => true,
     };
     printer.stop();
-    commits.inspect(tokio::task::JoinHandle::abort);
+    committer.inspect(tokio::task::JoinHandle::abort);
     let close = async {
         if member.is_none() {
             printer.wait_idle(LAST_WRITE_TIMEOUT).await;
@@ -135,7 +148,7 @@ async fn print(
     mut discovered: mpsc::Receiver<Vec<TopicPartition>>,
 ) -> Result<(), String> {
     let (mut ends, mut next_end_check) = (Ends::default(), Instant::now());
-    let mut active_at = Instant::now();
+    let (mut active_at, mut until) = (Instant::now(), options.until.clone());
     let (mut is_paused, mut has_records, mut failure) = (false, false, None);
     loop {
         let is_idle = printer.wait_idle(TICK).await;
@@ -148,13 +161,25 @@ async fn print(
                 consumer.resume(&consumer.paused()).map_err(|error| error.to_string())?;
             }
             if let Ok(partitions) = discovered.try_recv() {
-                consumer.assign(partitions).map_err(|error| error.to_string())?;
+                until.assign(consumer, partitions).map_err(|error| error.to_string())?;
+            }
+            if until.has_ended_any() && consumer.assignment().is_empty() {
+                if !has_records {
+                    warn(&format!("no record was printed: {EMPTY_RANGE}"));
+                }
+                return Ok(());
             }
             if options.exit_at_end && next_end_check <= Instant::now() {
                 if ends.are_reached(consumer).await? && member.is_none_or(Member::is_assigned) {
+                    let held = held_back(consumer, &ends, options).await;
                     if !has_records {
-                        let reason = why_no_record(consumer, &ends, options).await?;
+                        let reason = why_no_record(consumer, &ends, options, !held.is_empty()).await?;
                         warn(&format!("no record was printed: {reason}"));
+                    } else if !held.is_empty() {
+                        let names = Vec::from_iter(held.iter().map(ToString::to_string)).join(",");
+                        warn(&format!(
+                            "{names} has an open transaction, so the records from its first offset on were not printed"
+                        ));
                     }
                     return Ok(());
                 }
@@ -168,7 +193,11 @@ async fn print(
             active_at = Instant::now();
             continue;
         }
-        match consumer.poll(if is_idle { TICK } else { Duration::from_millis(1) }).await {
+        let mut polled = consumer.poll(if is_idle { TICK } else { Duration::from_millis(1) }).await;
+        if let Ok(records) = &mut polled {
+            until.cut(consumer, records).map_err(|error| error.to_string())?;
+        }
+        match polled {
             Ok(records) if is_idle && records.is_empty() => {
                 if options.idle_timeout.is_some_and(|timeout| active_at.elapsed() >= timeout) {
                     confirm_idle(consumer)
@@ -193,8 +222,39 @@ async fn print(
     }
 }
 
+/// Stays in the group until the reader has taken what was printed, so that the last commit covers it.
+async fn wait_for_reader(consumer: &mut Consumer, printer: &Printer) {
+    printer.stop();
+    let mut warn_at = Some(Instant::now() + READER_WARNING_DELAY);
+    while !printer.wait_read(&consumer.assignment(), TICK).await {
+        if warn_at.take_if(|at| *at <= Instant::now()).is_some() {
+            warn(
+                "waiting until the last records are read from the pipe, because only then are they committed",
+            );
+        }
+        // The stopped printer keeps any record of this poll from being committed. Errors no longer matter.
+        let _ = consumer.pause(&consumer.assignment());
+        printer.push(consumer.poll(Duration::from_millis(1)).await.unwrap_or_default());
+    }
+}
+
+/// The partitions in which the consumer has stopped before an open transaction.
+async fn held_back(consumer: &Consumer, ends: &Ends, options: &Options) -> Vec<TopicPartition> {
+    if !options.reads_committed || consumer.assignment().is_empty() {
+        return Vec::new();
+    }
+    // All records have been printed, so a failure of this check is not the command's.
+    let held = tokio::time::timeout(PROBE_TIMEOUT, ends.held_back(consumer, &options.admin_config)).await;
+    held.ok().and_then(Result::ok).unwrap_or_default()
+}
+
 /// Explains why the consumer has reached `ends` without a record.
-async fn why_no_record(consumer: &Consumer, ends: &Ends, options: &Options) -> Result<String, String> {
+async fn why_no_record(
+    consumer: &Consumer,
+    ends: &Ends,
+    options: &Options,
+    is_held: bool,
+) -> Result<String, String> {
     let (is_member, has_partitions) = (options.group.is_some(), !consumer.assignment().is_empty());
     let reason = match options.start {
         _ if !has_partitions && is_member => {
@@ -203,12 +263,13 @@ async fn why_no_record(consumer: &Consumer, ends: &Ends, options: &Options) -> R
         _ if !has_partitions => return Ok("no topic matches".to_owned()),
         // With read_committed, the end is the last stable offset.
         _ if ends.are_empty(consumer).await? => {
-            if options.reads_committed {
+            if is_held {
                 "the partitions have no visible record"
             } else {
                 "the partitions are empty"
             }
         }
+        _ if options.until.is_set() => EMPTY_RANGE,
         _ if is_member => {
             "the group is at the end of each partition; a new group starts there without --from-beginning, and `weir group \
              reset-offsets` moves an existing one"
@@ -219,7 +280,9 @@ async fn why_no_record(consumer: &Consumer, ends: &Ends, options: &Options) -> R
         _ => "none follows the start position; --from-beginning reads the whole topic",
     };
     let hidden = "; read_committed hides aborted records, and all records from the first open transaction on";
-    Ok([reason, if options.reads_committed { hidden } else { "" }].concat())
+    let may_hide = is_held
+        || options.reads_committed && options.start == Start::Beginning && !ends.are_empty(consumer).await?;
+    Ok([reason, if may_hide { hidden } else { "" }].concat())
 }
 
 /// Fails if no records arrive because a broker is unreachable, and not because the topics are idle.

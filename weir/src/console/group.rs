@@ -1,4 +1,4 @@
-//! `weir consume` in a group: it commits what was written, periodically and whenever it gives up partitions.
+//! `weir consume` in a group: it commits what its reader has taken, periodically and whenever it gives up partitions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,8 +10,8 @@ use weir_client::{ConsumerHandle, Offsets, RebalanceListener, TopicPartition};
 use super::printer::Printer;
 use crate::commands::connection::warn;
 
-/// How long a rebalance or the exit waits for a write to standard output that is in progress. If the write ends later, its
-/// records are printed again.
+/// How long a rebalance or the exit waits for the reader to take the records that were begun. Those that it takes later are
+/// printed again.
 const WRITE_GRACE: Duration = Duration::from_secs(1);
 
 /// Whether and how often the console consumer commits offsets, according to its properties.

@@ -7,6 +7,8 @@ mod parse;
 mod printer;
 pub(crate) mod produce;
 mod source;
+mod unread;
+mod until;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_subscriber::EnvFilter;
@@ -15,15 +17,16 @@ pub(crate) use self::format::Format;
 pub(crate) use self::group::GroupOptions;
 pub(crate) use self::parse::Parser;
 pub(crate) use self::source::{Ends, Start, Topics};
+pub(crate) use self::until::Until;
 
 /// The handlers for Ctrl-C and SIGTERM. Until they are installed, either signal ends the process at once.
-struct Signals {
+pub(crate) struct Signals {
     interrupt: Signal,
     terminate: Signal,
 }
 
 impl Signals {
-    fn install() -> Result<Self, String> {
+    pub(crate) fn install() -> Result<Self, String> {
         let install = |kind| signal(kind).map_err(|error| format!("cannot install signal handlers: {error}"));
         Ok(Self {
             interrupt: install(SignalKind::interrupt())?,
@@ -31,7 +34,7 @@ impl Signals {
         })
     }
 
-    async fn next(&mut self) {
+    pub(crate) async fn next(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
             _ = self.terminate.recv() => {}
@@ -40,7 +43,7 @@ impl Signals {
 }
 
 /// Shows the client's warnings on standard error, so that a lost broker does not look like an idle topic.
-fn show_warnings() {
+pub(crate) fn show_warnings() {
     // Turn off the producer queue's warnings, because the command reports failed deliveries itself.
     let filter = EnvFilter::new("warn,weir_client::producer::queue=off");
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);

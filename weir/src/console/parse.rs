@@ -202,9 +202,8 @@ fn parse_json(line: &[u8]) -> Result<Parsed<'static>, String> {
     let timestamp_ms = match object.remove("timestamp") {
         None | Some(Value::Null) => None,
         // In Kafka, a timestamp of -1 means that the record has none.
-        Some(value) if value == -1 => None,
         Some(value) => Some(
-            value.as_i64().filter(|ms| *ms >= 0).ok_or("\"timestamp\" is not a number of milliseconds")?,
+            value.as_i64().filter(|ms| *ms >= -1).ok_or("\"timestamp\" is not a number of milliseconds")?,
         ),
     };
     let headers = match object.remove("headers") {

@@ -1,7 +1,7 @@
 //! The thread that prints records, so that a blocked standard output never blocks heartbeats or signals.
 //!
-//! Invariant: a record is *unwritten* from `push` until the system has accepted its last byte. No offset at or after an
-//! unwritten record is committed.
+//! Invariant: a record is *unwritten* from `push` until the system has accepted its last byte. If that byte is in a pipe,
+//! the record is then *unread* until the reader takes it. No offset at or after an unwritten or unread record is committed.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -15,9 +15,12 @@ use tokio::sync::Notify;
 use weir_client::{OffsetAndMetadata, Offsets, Record, TopicPartition};
 
 use super::Format;
+use super::unread::Unread;
 
 /// Linux's `PIPE_BUF`. A pipe accepts a write of up to this size whole or not at all, so a blocked write has printed nothing.
 const ATOMIC_WRITE_BYTES: usize = 4096;
+/// How often a wait checks whether the pipe's reader has taken more, of which there is no notification.
+const READER_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A handle to the printer thread.
 #[derive(Clone)]
@@ -34,6 +37,8 @@ struct State {
     queue: VecDeque<Record>,
     /// The records that the printer thread has taken but not yet written. An entry is `None` if its partition was revoked.
     taken: VecDeque<Option<(TopicPartition, i64)>>,
+    /// Set only if the output is a pipe and offsets are committed.
+    unread: Option<Unread>,
     /// How many more records the printer thread may take before it reaches the record limit.
     remaining: u64,
     failure: Option<io::Error>,
@@ -48,6 +53,12 @@ impl State {
         Some(record)
     }
 
+    /// The records that the printer thread has taken and the reader has not, oldest first.
+    fn in_transit(&mut self) -> impl DoubleEndedIterator<Item = (&TopicPartition, i64)> {
+        let taken = self.taken.iter().flatten().map(|(partition, offset)| (partition, *offset));
+        self.unread.iter_mut().flat_map(Unread::records).chain(taken)
+    }
+
     fn is_idle(&self) -> bool {
         self.failure.is_some() || self.taken.is_empty() && (self.queue.is_empty() || self.remaining == 0)
     }
@@ -55,16 +66,18 @@ impl State {
 
 impl Printer {
     /// Starts a thread that prints at most `limit` records. It ends with the process.
-    pub(super) fn start(format: Format, limit: u64) -> io::Result<Self> {
-        let state = Mutex::new(State { remaining: limit, ..State::default() });
+    pub(super) fn start(format: Format, limit: u64, commits: bool) -> io::Result<Self> {
+        // Write to the file descriptor directly, because the buffer in `Stdout` would hide which bytes have really been written.
+        let file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+        let unread = if commits { Unread::of(&file)? } else { None };
+        let state = Mutex::new(State { remaining: limit, unread, ..State::default() });
         let shared = Arc::new(Shared { state, has_work: Condvar::new(), has_progressed: Notify::new() });
         let mut output = Output {
-            // Write to the file descriptor directly, because the buffer in `Stdout` would hide which bytes have really been
-            // written.
-            file: io::stdout().as_fd().try_clone_to_owned()?.into(),
+            file,
+            written_bytes: 0,
             buffer: Vec::with_capacity(ATOMIC_WRITE_BYTES),
             complete_bytes: 0,
-            complete_records: 0,
+            record_ends: Vec::new(),
             shared: Arc::clone(&shared),
         };
         std::thread::Builder::new().name("printer".to_owned()).spawn(move || {
@@ -87,17 +100,27 @@ impl Printer {
 
     /// Waits until the printer thread is not writing. Returns false on timeout.
     pub(super) async fn wait_idle(&self, timeout: Duration) -> bool {
-        self.wait_until(timeout, State::is_idle).await
-    }
-
-    async fn wait_until(&self, timeout: Duration, condition: impl Fn(&State) -> bool) -> bool {
         let wait = async {
             loop {
                 let progressed = self.0.has_progressed.notified();
-                if condition(&self.0.state.lock()) {
+                if self.0.state.lock().is_idle() {
                     return;
                 }
                 progressed.await;
+            }
+        };
+        tokio::time::timeout(timeout, wait).await.is_ok()
+    }
+
+    /// Waits until the reader has taken all that was begun of `partitions`, or writing has failed. Returns false on timeout.
+    pub(super) async fn wait_read(&self, partitions: &[TopicPartition], timeout: Duration) -> bool {
+        let is_read = || {
+            let mut state = self.0.state.lock();
+            state.failure.is_some() || !state.in_transit().any(|(id, _)| partitions.contains(id))
+        };
+        let wait = async {
+            while !is_read() {
+                tokio::time::sleep(READER_CHECK_INTERVAL).await;
             }
         };
         tokio::time::timeout(timeout, wait).await.is_ok()
@@ -116,20 +139,20 @@ impl Printer {
         Some(format!("cannot write to standard output: {error}"))
     }
 
-    /// Moves the consumer's `positions` back to the first unwritten record of each partition.
+    /// Moves the consumer's `positions` back to the first unwritten or unread record of each partition.
     pub(super) fn written(&self, mut positions: Offsets) -> Offsets {
-        let state = self.0.state.lock();
-        let taken = state.taken.iter().flatten().map(|(partition, offset)| (partition, *offset));
-        let queued = state.queue.iter().map(|record| (record.topic_partition(), record.offset()));
-        for (partition, offset) in taken.chain(queued) {
+        let mut state = self.0.state.lock();
+        let mut move_back = |(partition, offset): (&TopicPartition, i64)| {
             if let Some(position) = positions.get_mut(partition).filter(|position| position.offset > offset) {
                 *position = OffsetAndMetadata::new(offset);
             }
-        }
+        };
+        state.in_transit().for_each(&mut move_back);
+        state.queue.iter().for_each(|record| move_back((record.topic_partition(), record.offset())));
         positions
     }
 
-    /// Forgets the unwritten records of `partitions`, after giving those that are being written `timeout` to finish.
+    /// Forgets the unwritten and unread records of `partitions`, after giving the reader `timeout` to take those that were begun.
     /// `rewind` must move the consumer's position back to a forgotten record, or it could be committed.
     pub(super) async fn revoke(
         &self,
@@ -137,7 +160,7 @@ impl Printer {
         timeout: Duration,
         rewind: impl Fn(&TopicPartition, i64),
     ) {
-        // Read both queues of unwritten records backwards, so that each partition is rewound to its lowest offset last.
+        // Read the queues of records backwards, so that each partition is rewound to its lowest offset last.
         {
             let mut state = self.0.state.lock();
             let is_revoked = |record: &Record| partitions.contains(record.topic_partition());
@@ -146,24 +169,25 @@ impl Printer {
             }
             state.queue.retain(|record| !is_revoked(record));
         }
-        let is_writing = |state: &State| state.taken.iter().flatten().any(|(id, _)| partitions.contains(id));
-        self.wait_until(timeout, |state| state.failure.is_some() || !is_writing(state)).await;
-        for taken in self.0.state.lock().taken.iter_mut().rev() {
-            if let Some((partition, offset)) = taken.take_if(|(id, _)| partitions.contains(id)) {
-                rewind(&partition, offset);
-            }
+        self.wait_read(partitions, timeout).await;
+        let mut state = self.0.state.lock();
+        for (partition, offset) in state.in_transit().rev().filter(|(id, _)| partitions.contains(id)) {
+            rewind(partition, offset);
         }
+        state.taken.iter_mut().for_each(|taken| drop(taken.take_if(|(id, _)| partitions.contains(id))));
+        state.unread.iter_mut().for_each(|unread| unread.forget(partitions));
     }
 }
 
 /// A buffered standard output that ends each write at the end of a record, unless the record is larger than the buffer.
 struct Output {
     file: File,
+    written_bytes: u64,
     buffer: Vec<u8>,
-    /// The length of the prefix of `buffer` that ends at a record boundary, and the number of records that
-    /// end in it.
+    /// The length of the prefix of `buffer` that ends at a record boundary.
     complete_bytes: usize,
-    complete_records: usize,
+    /// For each record that ends in that prefix, the position of its end in the output.
+    record_ends: Vec<u64>,
     shared: Arc<Shared>,
 }
 
@@ -174,7 +198,7 @@ impl Output {
             if let Some(record) = next {
                 format.write(self, &record)?;
                 self.complete_bytes = self.buffer.len();
-                self.complete_records += 1;
+                self.record_ends.push(self.written_bytes + self.buffer.len() as u64);
             } else {
                 self.flush()?;
                 self.shared.has_progressed.notify_waiters();
@@ -191,11 +215,11 @@ impl Write for Output {
             self.flush()?;
         }
         if self.buffer.len() + bytes.len() > ATOMIC_WRITE_BYTES {
-            write_blocking(&self.file, &self.buffer)?;
+            self.written_bytes += write_blocking(&self.file, &self.buffer)?;
             self.buffer.clear();
         }
         if bytes.len() > ATOMIC_WRITE_BYTES {
-            write_blocking(&self.file, bytes)?;
+            self.written_bytes += write_blocking(&self.file, bytes)?;
         } else {
             self.buffer.extend_from_slice(bytes);
         }
@@ -204,15 +228,23 @@ impl Write for Output {
 
     /// Writes the completely formatted records to the output, and keeps a partial one in the buffer.
     fn flush(&mut self) -> io::Result<()> {
-        write_blocking(&self.file, &self.buffer[..self.complete_bytes])?;
+        self.written_bytes += write_blocking(&self.file, &self.buffer[..self.complete_bytes])?;
         self.buffer.drain(..std::mem::take(&mut self.complete_bytes));
-        self.shared.state.lock().taken.drain(..std::mem::take(&mut self.complete_records));
+        let State { taken, unread, .. } = &mut *self.shared.state.lock();
+        let written = taken.drain(..self.record_ends.len()).zip(self.record_ends.drain(..));
+        if let Some(unread) = unread {
+            unread.extend(
+                self.written_bytes,
+                written.filter_map(|(record, end)| record.map(|(id, offset)| (end, id, offset))),
+            );
+        }
         Ok(())
     }
 }
 
-/// `write_all`, also for a descriptor that the parent process has made non-blocking.
-fn write_blocking(mut file: &File, mut bytes: &[u8]) -> io::Result<()> {
+/// `write_all`, also for a descriptor that the parent process has made non-blocking. It returns the number of bytes.
+fn write_blocking(mut file: &File, mut bytes: &[u8]) -> io::Result<u64> {
+    let size_bytes = bytes.len() as u64;
     while !bytes.is_empty() {
         match file.write(bytes) {
             Ok(0) => return Err(ErrorKind::WriteZero.into()),
@@ -224,5 +256,5 @@ fn write_blocking(mut file: &File, mut bytes: &[u8]) -> io::Result<()> {
             Err(error) => return Err(error),
         }
     }
-    Ok(())
+    Ok(size_bytes)
 }

@@ -6,24 +6,31 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
-use tokio::sync::mpsc;
+use tokio::sync::{OnceCell, mpsc};
 use tokio::time::{sleep, timeout};
-use weir_client::{Delivery, ErrorCode, Producer, ProducerConfig, ProducerRecord};
+use weir_client::{
+    Admin, ClientConfig, ConfigResource, Delivery, ErrorCode, Producer, ProducerConfig, ProducerRecord,
+};
 
 use super::source::require_partition;
 use super::{Parser, Signals, show_warnings};
 use crate::commands::connection::warn;
+use crate::commands::retention::Retention;
 
 /// The most sent records whose delivery results wait to be checked. It bounds their memory to about 4 MiB.
 const MAX_PENDING_RECORDS: usize = 1 << 16;
 const READ_BUFFER_BYTES: usize = 64 << 10;
 /// How long the records that were sent may take to be acknowledged after a signal.
 const FLUSH_AFTER_SIGNAL: Duration = Duration::from_secs(5);
+/// How often a broker that does not know the topic yet is asked for its configs again.
+const DESCRIBE_ATTEMPTS: u32 = 50;
 
 /// The options of `weir produce`: what to send, and to which topic.
 #[derive(Debug)]
 pub(crate) struct Options {
     pub(crate) topic: String,
+    /// The configuration of the admin client that reads the topic's retention.
+    pub(crate) admin_config: ClientConfig,
     /// How long the topic may take to appear.
     pub(crate) topic_timeout: Duration,
     pub(crate) partition: Option<i32>,
@@ -68,6 +75,7 @@ pub(crate) async fn run(config: ProducerConfig, options: Options) -> Result<(), 
     let reader = Reader {
         producer: producer.clone(),
         options,
+        retention: OnceCell::new(),
         lines,
         has_unsent_input: has_unsent_input.clone(),
         sent_records: sent_records.clone(),
@@ -143,6 +151,8 @@ impl Outcome {
 struct Reader {
     producer: Producer,
     options: Options,
+    /// It is read when the first record has a timestamp of its own.
+    retention: OnceCell<Retention>,
     lines: mpsc::Sender<(u64, Sent)>,
     /// Whether some input has been read but not sent. It is false while the reader thread waits at the start of a line.
     has_unsent_input: Arc<AtomicBool>,
@@ -197,6 +207,31 @@ impl Reader {
         self.send(parser.without_bom(line)?).await
     }
 
+    async fn read_retention(&self) -> Result<Retention, String> {
+        let Options { topic, admin_config, .. } = &self.options;
+        let admin = Admin::connect(admin_config.clone()).await.map_err(|error| error.to_string())?;
+        let mut attempts = 1..=DESCRIBE_ATTEMPTS;
+        loop {
+            match admin.describe_config(&ConfigResource::topic(topic)).await {
+                Ok(configs) => return Ok(Retention::of(&configs)),
+                Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
+                    warn(&format!(
+                        "without DescribeConfigs, it is unknown whether topic {topic:?} keeps records with these timestamps"
+                    ));
+                    return Ok(Retention::default());
+                }
+                // The topic may have been created a moment ago, at another broker.
+                Err(error)
+                    if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+                        && attempts.next().is_some() =>
+                {
+                    sleep(Duration::from_millis(100)).await;
+                }
+                Err(error) => return Err(error.to_string()),
+            }
+        }
+    }
+
     /// Parses one input line and sends its record. Returns `None` if the line has no record.
     async fn send(&self, line: &[u8]) -> Result<Option<Sent>, String> {
         let options = &self.options;
@@ -213,6 +248,10 @@ impl Reader {
             record = record.partition(partition);
         }
         if let Some(timestamp_ms) = parsed.timestamp_ms {
+            self.retention
+                .get_or_try_init(|| Box::pin(self.read_retention()))
+                .await?
+                .check(&options.topic, timestamp_ms)?;
             record = record.timestamp_ms(timestamp_ms);
         }
         let delivery = self.producer.send(record).await.map_err(|error| error.to_string())?;

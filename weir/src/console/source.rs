@@ -4,7 +4,11 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use regex::Regex;
-use weir_client::{Admin, ConsumerHandle, ErrorCode, ListedOffset, OffsetSpec, TopicPartition};
+use weir_client::{
+    Admin, ClientConfig, ConsumerHandle, ErrorCode, IsolationLevel, ListedOffset, OffsetSpec, TopicPartition,
+};
+
+use crate::commands::offsets::time_ms;
 
 /// The topics to read.
 #[derive(Debug, Clone)]
@@ -47,6 +51,9 @@ impl Source {
                         topic.partitions.iter().map(|each| TopicPartition::new(&*topic.name, each.partition)),
                     );
                 }
+                // A broker with old metadata must neither hide a new topic for good, nor remove one that is being read.
+                admin.ask_another_broker();
+                found.extend(consumer.assignment().into_iter().filter(|id| consumer.lag(id).is_some()));
             }
         }
         Ok(found)
@@ -80,20 +87,15 @@ impl FromStr for Start {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let number = |digits: &str| digits.parse::<i64>().ok().filter(|number| *number >= 0);
-        if text.starts_with("e@") {
-            return Err(
-                "an end time is not supported; stop with -e or --max-messages, or filter the timestamps of --format json",
-            );
-        }
         let start = match (text, text.strip_prefix('-'), text.strip_prefix("s@")) {
             ("beginning" | "earliest", ..) => Some(Self::Beginning),
             ("end" | "latest", ..) => Some(Self::End),
             ("stored", ..) => Some(Self::Stored),
             (_, Some(count), _) => number(count).map(Self::BeforeEnd),
-            (_, _, Some(ms)) => number(ms).map(Self::TimestampMs),
+            (_, _, Some(time)) => Some(Self::TimestampMs(time_ms(time)?)),
             _ => number(text).map(Self::Offset),
         };
-        start.ok_or("expected beginning, end, stored, an offset, -COUNT from the end, or s@MILLISECONDS")
+        start.ok_or("expected beginning, end, stored, an offset, -COUNT from the end, s@TIME or e@TIME")
     }
 }
 
@@ -141,6 +143,24 @@ impl Ends {
         Ok(starts
             .iter()
             .all(|(partition, start)| self.0.get(partition).is_none_or(|end| start.offset >= end.offset)))
+    }
+
+    /// The partitions that have records from an open transaction's first offset on, which `read_committed` has hidden.
+    pub(super) async fn held_back(
+        &self,
+        consumer: &ConsumerHandle,
+        config: &ClientConfig,
+    ) -> weir_client::Result<Vec<TopicPartition>> {
+        let admin = Admin::connect(config.clone()).await?;
+        let wanted = Vec::from_iter(consumer.assignment().into_iter().map(|it| (it, OffsetSpec::Latest)));
+        let written = admin.list_offsets(&wanted, IsolationLevel::ReadUncommitted).await?;
+        // These are looked up last, so that records which have arrived meanwhile do not count.
+        let stable = admin.list_offsets(&wanted, IsolationLevel::ReadCommitted).await?;
+        let is_held = |(id, end): &(TopicPartition, ListedOffset)| {
+            end.offset < written.get(id).map_or(0, |it| it.offset)
+                && self.0.get(id).is_some_and(|it| it.offset == end.offset)
+        };
+        Ok(stable.into_iter().filter(is_held).map(|(id, _)| id).collect())
     }
 
     pub(crate) async fn are_reached(&mut self, consumer: &ConsumerHandle) -> Result<bool, String> {

@@ -26,7 +26,7 @@ type Logs = BTreeMap<TopicPartition, Log>;
 type Offsets = BTreeMap<TopicPartition, i64>;
 
 /// The search for one time, on behalf of all groups of a command.
-pub(super) struct Search<'a> {
+pub(in crate::commands) struct Search<'a> {
     arguments: &'a AdminArgs,
     ms: i64,
     /// Whether the offsets are only exported, which needs no Read permission.
@@ -35,13 +35,13 @@ pub(super) struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    pub(super) fn new(arguments: &'a AdminArgs, ms: i64, is_export: bool) -> Self {
+    pub(in crate::commands) fn new(arguments: &'a AdminArgs, ms: i64, is_export: bool) -> Self {
         Self { arguments, ms, is_export, known: Offsets::new() }
     }
 
     /// The offset of each partition's first record from the time on, or else the end of its log. The logs are looked up before
     /// the search, so that a record which is appended meanwhile is not skipped. Each partition is searched only once.
-    pub(super) async fn offsets(&mut self, admin: &Admin, logs: &Logs) -> Outcome<&Offsets> {
+    pub(in crate::commands) async fn offsets(&mut self, admin: &Admin, logs: &Logs) -> Outcome<&Offsets> {
         let mut logs = logs.clone();
         logs.retain(|partition, _| !self.known.contains_key(partition));
         if !logs.is_empty() {
@@ -87,7 +87,7 @@ impl<'a> Search<'a> {
                 Stop::Found(offset) => drop(offsets.insert(partition, offset)),
                 Stop::Undated(offset) => {
                     warn(&format!(
-                        "the record at offset {offset} of {partition} has no timestamp, so the group starts there"
+                        "the record at offset {offset} of {partition} has no timestamp, so reading starts there"
                     ));
                     offsets.insert(partition, offset);
                 }

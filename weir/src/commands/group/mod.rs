@@ -1,6 +1,6 @@
 //! `weir group`: the flags of `kafka-consumer-groups.sh`, and listing and deleting groups.
 
-mod by_time;
+pub(super) mod by_time;
 mod csv;
 mod describe;
 mod idle;
