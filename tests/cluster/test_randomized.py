@@ -4,7 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from weirtest.cluster import KAFKA_3, KAFKA_4, WEIR
+from client import shared
+from weirtest.cluster import JVM, KAFKA_3, KAFKA_4, WEIR
 from weirtest.kit import Test as Context
 from weirtest.kit import check
 from weirtest.randomized.deployment import COMBINED, STANDALONE
@@ -30,6 +31,19 @@ def test_a_fixed_seed(test: Context, seed: int, version: str) -> None:
 @pytest.mark.parametrize("kind", [STANDALONE, WEIR])
 def test_power_failures(test: Context, kind: str) -> None:
     expect_no_anomaly(test, Case(test.seed, kind, KAFKA_4, rounds=6 if test.full else 1, loses_power=True))
+
+
+@pytest.fixture
+def peer() -> None:
+    """Builds the client's programs before the test's timeout begins."""
+    shared.programs()
+
+
+@pytest.mark.seconds(90)
+@pytest.mark.usefixtures("peer")
+@pytest.mark.parametrize("kind, version", [(WEIR, KAFKA_3), *(pytest.param(it, KAFKA_4, marks=pytest.mark.full) for it in (WEIR, JVM))])
+def test_weirs_clients_keep_up_with_kafkas(test: Context, kind: str, version: str) -> None:
+    expect_no_anomaly(test, Case(1, kind, version, rounds=1, has_members=False, has_programs=True))
 
 
 @pytest.mark.full

@@ -84,7 +84,7 @@ class _Connection:
 
     def _pass_requests(self, broker):
         with contextlib.suppress(OSError):
-            for frame in _frames(self.client):
+            for frame in read_frames(self.client):
                 api, length = struct.unpack_from(">h6xh", frame, 4)
                 request = Request(repr(self.node), api, frame[14:14 + max(length, 0)].decode(), time.monotonic())
                 self.witness.last_sent[request.client, api] = request.sent_at
@@ -95,7 +95,7 @@ class _Connection:
             _shut(broker)
 
     def _pass_responses(self, broker):
-        for frame in _frames(broker):
+        for frame in read_frames(broker):
             self.requests.popleft()
             self.was_served = True
             self.witness.answered += 1
@@ -106,7 +106,7 @@ class _Connection:
                 return
 
 
-def _frames(source):
+def read_frames(source):
     """Each frame with its size, until the connection ends."""
     with contextlib.suppress(OSError), source.makefile("rb") as stream:
         while len(prefix := stream.read(4)) == 4 and len(body := stream.read(size := int.from_bytes(prefix, "big"))) == size:

@@ -1,5 +1,7 @@
 //! This client as a peer of the Java client and librdkafka. `tests/client/peers.py` describes the commands and their lines.
 
+mod load;
+
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -13,12 +15,16 @@ async fn main() -> Result<()> {
     let arguments: Vec<_> = std::env::args().skip(1).collect();
     let [command, topics, properties @ ..] = &arguments[..] else { panic!("expected a command and topics") };
     let properties = properties.iter().map(|pair| pair.split_once('=').expect("expected PROPERTY=VALUE"));
-    if command == "produce" {
+    if command != "consume" {
         let mut config = ProducerConfig::default();
         for (name, value) in properties {
             config.set(name, value)?;
         }
-        produce(Producer::connect(config).await?, topics).await
+        match command.as_str() {
+            "write" => load::write(config, topics).await,
+            "transact" => load::transact(config, topics).await,
+            _ => produce(Producer::connect(config).await?, topics).await,
+        }
     } else {
         let mut config = ConsumerConfig::default();
         for (name, value) in properties {

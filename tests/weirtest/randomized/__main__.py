@@ -36,6 +36,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--no-members", action="store_true", help="omit the librdkafka group members")
     parser.add_argument("--all-features", action="store_true", help="give each seed share and streams load, and a move between directories")
     parser.add_argument("--power", action="store_true", help="let one machine at a time lose its power; a standalone server always does")
+    parser.add_argument("--programs", action="store_true", help="add weir's own clients, a broker with old metadata, and late requests")
     parser.add_argument("--report", type=Path, help="append a line of JSON for each seed to this file")
     return parser.parse_args()
 
@@ -78,7 +79,7 @@ def main() -> int:
         if time.monotonic() - began > 60 * options.minutes:
             break
         case = Case(seed, options.brokers, options.version, options.rounds, options.steps, options.limit, not options.no_members,
-                    options.all_features, options.power)
+                    options.all_features, options.power, options.programs)
         outcome = run_isolated(case, keeps_logs=True)
         print(f"seed {seed}: {'FAILED' if outcome.failure else 'passed'} after {len(outcome.applied)} steps in {outcome.seconds:.0f} s", flush=True)
         if options.report:

@@ -19,28 +19,30 @@ Check = Callable[[], list[str]]
 class Audit:
     """Reading may take several attempts. What was read is judged once."""
 
-    def __init__(self, clients: Clients) -> None:
-        self.clients, self.cluster, self.history = clients, clients.cluster, clients.history
+    def __init__(self, clients: Clients, recorded: history.History | None = None, topics: tuple[str, ...] = TOPICS) -> None:
+        self.clients, self.cluster, self.history, self.topics = clients, clients.cluster, recorded or clients.history, topics
         self.log: Log = {}
         self.view: View = {}
         self.positions: dict[Partition, int] = {}
         self.offsets: dict[str, int] = {}
 
-    def run(self, eventually: Callable[[Check], None]) -> None:
-        eventually(self._read_logs)
+    def check_history(self, eventually: Callable[[Check], None]) -> list[str]:
+        eventually(self.read_logs)
         eventually(self._read_transactional_offsets)
-        commits = self.clients.committer.commits
-        found = history.check_history(self.history, self.log, {group for group, offset in self.offsets.items() if offset >= 0})
+        return history.check_history(self.history, self.log, {group for group, offset in self.offsets.items() if offset >= 0})
+
+    def run(self, eventually: Callable[[Check], None]) -> None:
+        found, commits = self.check_history(eventually), self.clients.committer.commits
         found += history.check_commits(commits, stored_commits(self.cluster, {group for group, _ in commits}, PLAIN))
         history.expect_none(found, "safety")
-        eventually(lambda: self._read_logs() or self._check_members())
-        eventually(lambda: self._read_logs() or self._compare_replicas())
+        eventually(lambda: self.read_logs() or self._check_members())
+        eventually(lambda: self.read_logs() or self._compare_replicas())
 
-    def _read_logs(self) -> list[str]:
+    def read_logs(self) -> list[str]:
         self.view = view_of(self.cluster[1].metadata())
         if not self.view:
             return ["unreadable: the metadata"]
-        return [line for key, it in self.view.items() if key.topic in TOPICS and (line := self.read(key, it))]
+        return [line for key, it in self.view.items() if key.topic in self.topics and (line := self.read(key, it))]
 
     def read(self, key: Partition, state: Response) -> str | None:
         if not (client := self.clients.router.clients.get(state["leader"])):

@@ -12,6 +12,7 @@ from weirtest.kit import Test, wait_until
 from weirtest.load import MIN_ISR, PARTITIONS
 from weirtest.node import Node
 from weirtest.randomized.disk import Disk
+from weirtest.randomized.late_requests import LateRequests
 from weirtest.randomized.schedule import COMPACTED, INTERNAL, OFFSETS, PLAIN, RECREATED, TIERED, TRANSACTIONS, TRIMMED, Layout
 
 MIXED, COMBINED, STANDALONE = "mixed", "combined", "standalone"
@@ -46,7 +47,7 @@ TOPIC_CONFIGS = {
 class Deployment(Cluster):
     """Three brokers with two disks each. The first disk also has the metadata log."""
 
-    def __init__(self, test: Test, kind: str, version: str, layout: Layout, images: Path) -> None:
+    def __init__(self, test: Test, kind: str, version: str, layout: Layout, images: Path, late: LateRequests | None = None) -> None:
         self.kind, self.layout, self.store = kind, layout, stores.Directory(test.scratch / "store")
         self.disks: dict[int, list[Disk]] = {}
         self.session_s, self._barriers = 4 if kind == WEIR else 9, itertools.count(1 << 40)
@@ -56,7 +57,7 @@ class Deployment(Cluster):
         super().__init__(test, KINDS[kind], version, 0 if kind == COMBINED else layout.controllers, proxies=True, budget_mib=BUDGET_MIB,
                          properties=tiering | PROPERTIES | session,
                          controller_properties={**MIN_ISR, **session, "remote.log.storage.system.enable": "true"},
-                         features={"metadata.version": 21} if self.upgrades else None, prepare=lambda _: self._add_disks(images))
+                         features={"metadata.version": 21} if self.upgrades else None, prepare=lambda _: (self._add_disks(images), late and late.install(self)))
         self.create_topic([list(self.brokers)], name=BARRIER)
         for topic, config in (TOPIC_CONFIGS | ({} if tiering else {TIERED: ROLLING})).items():
             count = PARTITIONS if topic == PLAIN else COORDINATOR_PARTITIONS if topic in INTERNAL else 3

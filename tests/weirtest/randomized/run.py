@@ -17,7 +17,9 @@ from weirtest.randomized.combined import CombinedFaults
 from weirtest.randomized.deployment import COMBINED, STANDALONE, Deployment
 from weirtest.randomized.exhaustion import Exhaustion
 from weirtest.randomized.faults import Faults
+from weirtest.randomized.late_requests import LateRequests
 from weirtest.randomized.liveness import Liveness
+from weirtest.randomized.programs import Programs, with_strandings
 from weirtest.randomized.schedule import Layout, Step, generate
 from weirtest.randomized.standalone import Standalone, StandaloneFaults
 
@@ -35,6 +37,7 @@ class Case:
     has_members: bool = True
     has_all_features: bool = False
     loses_power: bool = False
+    has_programs: bool = False
 
     def schedule(self) -> tuple[Layout, list[Step]]:
         if self.loses_power or self.brokers == STANDALONE:
@@ -42,7 +45,8 @@ class Case:
         return generate(self.seed, self.rounds, self.has_all_features)
 
     def steps(self) -> list[Step]:
-        return [it for it in self.schedule()[1] if self.only is None or it.number in self.only]
+        steps = self.schedule()[1]
+        return [it for it in (with_strandings(steps, self.seed) if self.has_programs else steps) if self.only is None or it.number in self.only]
 
     def __str__(self) -> str:
         steps = self.steps()
@@ -50,6 +54,7 @@ class Case:
         command += "" if self.has_members else " --no-members"
         command += " --all-features" if self.has_all_features else ""
         command += " --power" if self.loses_power else ""
+        command += " --programs" if self.has_programs else ""
         return "\n".join([f"{command} --steps {','.join(str(it.number) for it in steps)}", *map(str, steps)])
 
 
@@ -68,11 +73,13 @@ def run(test: Test, case: Case) -> Outcome:
     """Needs a process of its own, whose end stops the clients and releases the disks."""
     disk.use_private_mounts()
     outcome, layout, deploy = Outcome(), case.schedule()[0], Standalone if case.brokers == STANDALONE else Deployment
+    late = LateRequests(case.seed) if case.has_programs else None
     try:
-        with jvm.metadata_home(test.scratch) as images, deploy(test, case.brokers, case.version, layout, images) as cluster:
+        with jvm.metadata_home(test.scratch) as images, deploy(test, case.brokers, case.version, layout, images, late) as cluster:
             Operator(cluster, case, outcome).run()
     except AssertionError as error:
         outcome.failure = str(error) or traceback.format_exc()
+    outcome.counts.update({"late requests": late.count} if late else {})
     return outcome
 
 
@@ -82,6 +89,7 @@ class Operator:
         self.faults = {COMBINED: CombinedFaults, STANDALONE: StandaloneFaults}.get(cluster.kind, Faults)(cluster)
         self.actions = Actions(cluster, self.clients)
         self.exhaustion = Exhaustion(self.faults, self.actions)
+        self.programs = Programs(self.clients, case.seed, self._eventually) if case.has_programs else None
 
     def run(self) -> None:
         began, recorded = time.monotonic(), self.clients.history
@@ -95,6 +103,7 @@ class Operator:
                 on_failure.pop_all()
             finally:
                 self.outcome.seconds = round(time.monotonic() - began, 1)
+                self.outcome.counts.update(self.programs.counts() if self.programs else {})
                 self.outcome.counts.update({
                     "records": sum(it.offset is not None for it in list(recorded.writes.values())), "polls": len(recorded.polls),
                     "transactions": sum(it.acknowledged for it in recorded.transactions), "commits": len(self.clients.committer.commits),
@@ -114,7 +123,7 @@ class Operator:
         print(time.strftime("%T", time.gmtime()), step, flush=True)
         self.outcome.applied.append(step.number)
         self.faults.check_exits()
-        method = next(getattr(it, step.name) for it in (self, self.faults, self.actions, self.exhaustion) if hasattr(it, step.name))
+        method = next(getattr(it, step.name) for it in (self, self.faults, self.actions, self.exhaustion, self.programs) if hasattr(it, step.name))
         if result := method(*self.faults.aim(step.name, step.arguments)):
             self.outcome.counts[step.name if result is True else result] += 1
         else:
@@ -132,9 +141,14 @@ class Operator:
 
     def settle(self) -> bool:
         self._work_around_faults()
+        if self.programs:
+            self.programs.keep_up()
         self._recover()
         with self.clients.suspended():
             Audit(self.clients).run(self._eventually)
+        if self.programs:
+            self.programs.expect_progress()
+            self.programs.audit()
         return True
 
     def _work_around_faults(self) -> None:
