@@ -201,7 +201,8 @@ impl Cluster {
     }
 
     /// Nothing in a response tells whether a topic was deleted or replaced, or whether the broker has yet to learn of it. If
-    /// `response` lacks a known topic, this returns the response of one of that topic's leaders, with its version.
+    /// `response` lacks a known topic, this returns the response of one of that topic's leaders, with its version. If the two
+    /// disagree, a third broker decides, because the leader may be the one with old metadata.
     async fn ask_leader_if_replaced(
         &self,
         request: &MetadataRequest,
@@ -209,14 +210,30 @@ impl Cluster {
         response: &MetadataResponse,
     ) -> Option<(MetadataResponse, i16)> {
         let known = self.metadata();
-        let leader = known.leader_of_replaced_topic(response, request.topics.is_none(), asked)?;
+        let is_complete = request.topics.is_none();
+        let leader = known.leader_of_replaced_topic(response, is_complete, asked)?;
+        let second = Box::pin(self.metadata_of(leader, request)).await?;
+        if known.leader_of_replaced_topic(&second.0, is_complete, asked).is_none()
+            && let Some(third) = (response.brokers.iter().map(|it| address_of(&it.host, it.port)))
+                .find(|it| it != asked && it != leader)
+        {
+            return Box::pin(self.metadata_of(&third, request)).await.or(Some(second));
+        }
+        Some(second)
+    }
+
+    async fn metadata_of(
+        &self,
+        broker: &Address,
+        request: &MetadataRequest,
+    ) -> Option<(MetadataResponse, i16)> {
         let mut version = 0;
         let build = |negotiated| {
             version = negotiated;
             MetadataRequest { allow_auto_topic_creation: false, ..request.clone() }
         };
-        let second = Box::pin(self.call_within(leader, self.0.config.connect_timeout, build)).await.ok()?;
-        (!second.brokers.is_empty()).then_some((second, version))
+        let response = self.call_within(broker, self.0.config.connect_timeout, build).await.ok()?;
+        (!response.brokers.is_empty()).then_some((response, version))
     }
 
     /// Sends the next request for metadata or for a coordinator to another broker. Call it after an error that old metadata

@@ -76,7 +76,7 @@ pub(super) async fn committed(shared: Arc<Shared>, group: Option<Group>, targets
 /// Where a newly assigned partition starts.
 enum Start {
     Committed(Position),
-    /// `auto.offset.reset` is unset, and nothing shows that the group has read the topic before.
+    /// `auto.offset.reset` is unset, and nothing shows that the group has read anything before.
     End,
     Reset,
 }

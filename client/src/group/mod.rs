@@ -227,16 +227,15 @@ impl Group {
         offsets::fetch_from(&self.shared()?.coordinator, Some(partitions), true).await
     }
 
-    /// Those of `partitions` that have appeared since the group began to read: the group has an offset elsewhere in their
-    /// topic, or that topic was created after this member subscribed.
+    /// Those of `partitions` that have appeared since the group began to read: the group has an offset elsewhere, or
+    /// their topic was created after this member subscribed.
     pub(crate) async fn new_partitions(&self, partitions: &[TopicPartition]) -> Result<Vec<TopicPartition>> {
         let shared = self.shared()?;
         let offsets = offsets::fetch_from(&shared.coordinator, None, false).await?;
-        let begun = std::collections::BTreeSet::from_iter(offsets.keys().map(|id| &id.topic));
         let is_subscribed = self.membership.borrow().is_subscribed;
         let first = shared.first_topics.lock();
         let is_new = |id: &&TopicPartition| {
-            begun.contains(&id.topic)
+            !offsets.is_empty()
                 || is_subscribed && first.as_ref().is_some_and(|first| !first.contains(&id.topic))
         };
         Ok(partitions.iter().filter(is_new).cloned().collect())

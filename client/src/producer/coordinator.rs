@@ -138,9 +138,18 @@ impl Shared {
             }
             result => result.map_err(|error| self.fail_unless_retriable(error))?,
         }
-        let cannot_wait = |it: &mut Transaction| it.needs_new_epoch && it.is_started && !it.supports_bump;
-        let renews_now = self.state.lock().transaction().map(cannot_wait)?;
-        let renewed = if renews_now { self.new_epoch().await } else { Ok(()) };
+        // The new epoch cannot wait for the next transaction. The producer may be fenced by then, and Kafka aborts the
+        // successor's open transaction before it compares the epochs.
+        let (renews_now, supports_bump) = self.state.lock().transaction().map(|transaction| {
+            let renews_now = transaction.needs_new_epoch && transaction.is_started;
+            // If this call is cancelled, a repeated commit must not send EndTxn with an epoch that may be outdated.
+            transaction.is_started &= !transaction.supports_bump;
+            (renews_now, transaction.supports_bump)
+        })?;
+        let renewed = match if renews_now { self.new_epoch().await } else { Ok(()) } {
+            Err(Error::Timeout { .. }) if supports_bump => Ok(()),
+            result => result,
+        };
         let mut state = self.state.lock();
         state.transaction()?.finish();
         // The transaction is committed, even if the producer cannot begin another.

@@ -35,8 +35,8 @@ pub(super) struct Transaction {
     /// Whether the producer needs a new epoch, because sequence numbers were lost or a request of an earlier transaction may
     /// still arrive.
     pub(super) needs_new_epoch: bool,
-    /// Whether the coordinator supports bumping the producer's epoch without the risk of fencing a newer producer that has
-    /// the same `transactional.id` (KIP-360).
+    /// Whether the coordinator supports bumping the producer's epoch by naming the current one (KIP-360). That fences a newer
+    /// producer with the same `transactional.id` only while it has an open transaction.
     pub(super) supports_bump: bool,
     /// Whether the producer uses version 2 of the transaction protocol (KIP-890), in which records and offsets join the
     /// transaction by themselves, and each EndTxn starts a new epoch.

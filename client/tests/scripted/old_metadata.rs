@@ -152,6 +152,22 @@ async fn a_broker_that_has_yet_to_learn_of_a_topic_neither_hides_nor_restarts_it
 }
 
 #[tokio::test]
+async fn a_leader_with_old_metadata_does_not_hide_that_its_topic_is_deleted() {
+    let (cluster, _) = setup(3, 1);
+    cluster.append("t", 0, batch(Codec::None, [b"a"]));
+    freeze(&cluster, &[0], |_| {});
+    let mut consumer = reader(&cluster, Duration::from_secs(300)).await;
+    within(consumer.recv()).await.unwrap();
+    cluster.state(|state| state.topics.remove("t"));
+    within(async {
+        while consumer.partitions_for("t").await.is_ok_and(|partitions| !partitions.is_empty()) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_periodic_refresh_finds_added_partitions_and_old_metadata_does_not_remove_them() {
     let (cluster, _) = setup(2, 1);
     freeze(&cluster, &[0], |_| {});

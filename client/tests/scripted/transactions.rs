@@ -151,7 +151,7 @@ async fn a_transaction_sends_its_requests_in_order_on_old_and_new_brokers() {
             EndTxn,
         ];
         let new_epoch = if is_old { &[][..] } else { &[InitProducerId] };
-        assert_eq!(keys, [&first, new_epoch, &[AddPartitionsToTxn, Produce, EndTxn]].concat());
+        assert_eq!(keys, [&first, new_epoch, &[AddPartitionsToTxn, Produce, EndTxn], new_epoch].concat());
         assert_eq!(sequences(&cluster), [(0, 0), if is_old { (0, 1) } else { (1, 0) }]);
         assert!(cluster.partition("t", 0, |log| log.headers()[0].is_transactional()));
     }
@@ -326,7 +326,8 @@ async fn a_topic_that_expired_continues_in_a_new_epoch() {
     commit(&producer, 0).await;
     wait_until("the topic expires", || producer.metrics().topics == 0).await;
     commit(&producer, 1).await;
-    assert_eq!(sequences(&cluster), [(0, 0), (1, 0)]);
+    // The first commit has taken epoch 1.
+    assert_eq!(sequences(&cluster), [(0, 0), (2, 0)]);
 }
 
 #[tokio::test]

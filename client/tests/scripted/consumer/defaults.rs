@@ -7,12 +7,15 @@ fn unset(cluster: &Cluster) -> ConsumerConfig {
 }
 
 #[tokio::test]
-async fn only_a_topic_without_any_offset_starts_at_its_end() {
-    for (other, reset, expected) in [((TOPIC, 0), "", 0), ((TOPIC, 0), "latest", 10), (("other", 0), "", 10)]
+async fn only_a_group_without_any_offset_starts_at_its_end() {
+    for (other, reset, expected) in
+        [(Some(TOPIC), "", 0), (Some(TOPIC), "latest", 10), (Some("other"), "", 0), (None, "", 10)]
     {
         let cluster = cluster(1, 2);
         Data::new(10, 100).fill(&cluster, 1);
-        cluster.group("g", |group| group.commit(other.0, other.1, 3));
+        if let Some(topic) = other {
+            cluster.group("g", |group| group.commit(topic, 0, 3));
+        }
         let mut consumer =
             Consumer::connect(with(unset(&cluster), &[("auto.offset.reset", reset)])).await.unwrap();
         consumer.assign([tp(1)]).unwrap();
