@@ -14,7 +14,7 @@ from confluent_kafka import Producer
 
 from client.shared import ALL, WEIR, on
 from client.test_admin_commands import HOUR_MS, Command, fill
-from client.test_console import MIB, numbered, produce, rss_anon
+from client.test_console import MIB, fails, numbered, produce, rss_anon, start
 from client.test_ranges_and_defaults import transaction
 from weirtest import brokers
 from weirtest.kit import WAIT, check, equal, wait_until
@@ -95,13 +95,30 @@ def test_a_target_that_would_lose_or_move_records_is_refused(t):
     source, topic = t.topic(partitions=2), Command(t, "topic")
     fill(t, source, 2, 4)
     for reason, partitions, config in (("retention.ms is", 2, {"retention_ms": HOUR_MS}), ("retention.bytes is", 2, {"retention_bytes": 10}),
-                                       ("1 of the source's 2", 1, {}), ("has no key", 2, {"cleanup_policy": "compact"})):
+                                       ("1 of the source's 2", 1, {})):
         target = t.topic(partitions=partitions, **config)
         topic.fails(reason, "copy", source, target)
         equal(records(t, target), [], f"the records of the target that {reason}")
+    target = t.topic(partitions=2, cleanup_policy="compact")
+    fails(start(t, "topic", "copy", source, target), "is compacted, unlike the source", "has no key")
+    equal(records(t, target), [], "the records of the compacted target")
     topic("copy", source, target := t.topic(partitions=2, retention_ms=HOUR_MS), "--since", "59m")
     equal(len(records(t, target)), 2, "the records that are young enough")
     t.prove("each such target is refused before its first record")
+
+
+@on(WEIR)
+def test_a_copy_that_outgrows_the_size_limit_of_its_source_fails(t):
+    source, topic, lacking = t.topic(partitions=2, retention_bytes=100_000), Command(t, "topic"), t.name("copy")
+    produce(t, source, (b"x" * 999 + b"\n") * 200, "-p", 0, "-X", "compression.type=zstd")
+    plain = ("--target-command-property", "compression.type=none")
+    topic("copy", source, target := t.name("copy"))
+    wait_until(lambda: own_configs(t, target) == own_configs(t, source), "the source's limit")
+    topic.fails("so the target has no size limit", "copy", source, lacking, *plain)
+    equal((len(records(t, lacking)), own_configs(t, lacking)), (200, {}), "the larger copy")
+    topic.fails("oldest records may be deleted", "copy", source, t.topic(partitions=2, retention_bytes=100_000), *plain)
+    topic.fails("lacks partition 1", "copy", source, target, "--resume", "0:5")
+    t.prove("retention.bytes is set only on a copy that fits")
 
 
 @on(WEIR)

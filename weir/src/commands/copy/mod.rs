@@ -23,7 +23,7 @@ use super::figures::Figures;
 use super::group::by_time::Search;
 use super::offsets::{logs, time_ms};
 use super::partitions::require_permissions;
-use super::retention::Retention;
+use super::retention::{Retention, value};
 
 const BUFFER_MEMORY_BYTES: usize = 100 << 20;
 /// The reader and the writer each get half, and the reader needs 1 MiB.
@@ -180,42 +180,54 @@ impl Copy<'_> {
         }
         // A target that was created for this copy keeps what the source keeps.
         let retention = Retention::of(&prepared.configs);
-        let is_like_source = (prepared.is_created || is_resumed) && retention == Retention::of(&configs);
+        let is_same = |name| value(&prepared.configs, name) == value(&configs, name);
+        let is_like_source =
+            (prepared.is_created || is_resumed) && is_same("cleanup.policy") && is_same("retention.ms");
         let enforced = if is_like_source { Retention::default() } else { retention };
-        for ms in self.first_timestamps(admin, &partitions, &progress).await? {
-            enforced.check(name, ms)?;
-            if let Err(reason) = retention.check(name, ms) {
-                warn(&format!("the source has records that are due for deletion, and {reason}"));
-                break;
-            }
-        }
-        if let Some(limit) = enforced.bytes {
-            let mut figures = Figures::new(admin, self.connection.timeout());
-            for (it, id) in topic.partitions.iter().zip(&partitions) {
-                let sizes = figures.sizes(it.leader.unwrap_or(-1), std::slice::from_ref(id)).await;
-                let bytes = sizes.get(id).map_or(0, |bytes| (*bytes as f64 * shares[id]) as u64);
-                if bytes > limit {
-                    return Err(format!("topic {name:?} would delete records at once: {id} has {bytes} bytes to copy, but retention.bytes is {limit}; raise that").into());
+        let started = async {
+            for ms in self.first_timestamps(admin, &partitions, &progress).await? {
+                enforced.check(name, ms)?;
+                if let Err(reason) = retention.check(name, ms) {
+                    warn(&format!("the source has records that are due for deletion, and {reason}"));
+                    break;
                 }
             }
-        }
+            if let Some(limit) = enforced.bytes {
+                let mut figures = Figures::new(admin, self.connection.timeout());
+                for (it, id) in topic.partitions.iter().zip(&partitions) {
+                    let sizes = figures.sizes(it.leader.unwrap_or(-1), std::slice::from_ref(id)).await;
+                    let bytes = sizes.get(id).map_or(0, |bytes| (*bytes as f64 * shares[id]) as u64);
+                    if bytes > limit {
+                        return Err(format!("topic {name:?} would delete records at once: {id} has {bytes} bytes to copy, but retention.bytes is {limit}; raise that").into());
+                    }
+                }
+            }
 
-        let pump = Pump {
-            consumer: Consumer::connect(self.reader.clone()).await?,
-            producer: Producer::connect(self.writer.clone()).await?,
-            target: name,
-            times: self.arguments.since.unwrap_or(i64::MIN)..self.arguments.until.unwrap_or(i64::MAX),
-            retention: enforced,
-            limits: prepared.limits(),
-            poll_bytes: self.half_bytes / 4,
-            timeout: self.connection.api_timeout(),
+            let pump = Pump {
+                consumer: Consumer::connect(self.reader.clone()).await?,
+                producer: Producer::connect(self.writer.clone()).await?,
+                target: name,
+                times: self.arguments.since.unwrap_or(i64::MIN)..self.arguments.until.unwrap_or(i64::MAX),
+                retention: enforced,
+                limits: prepared.limits(),
+                poll_bytes: self.half_bytes / 4,
+                timeout: self.connection.api_timeout(),
+            };
+            Outcome::Ok((pump, prepared.logs(target_admin, name, partitions.len()).await?))
+        };
+        let (pump, before) = match Box::pin(started).await {
+            // Without the options, a second run would not set the deferred configs.
+            Err(reason) if prepared.is_created => {
+                return Err(format!("{reason}; {}", self.how_to_continue(&progress, &prepared)).into());
+            }
+            started => started?,
         };
         let copied = pump.run(&partitions, &mut progress).await;
         self.show(&progress, copied.is_ok(), report);
         if let Err(reason) = copied {
             return Err(format!("{reason}; {}", self.how_to_continue(&progress, &prepared)).into());
         }
-        prepared.finish(target_admin, name).await
+        prepared.finish(target_admin, name, &before, self.connection.timeout()).await
     }
 
     /// The offsets to read in each partition, and their share of its log. They end at the high watermark, because committed
@@ -231,6 +243,15 @@ impl Copy<'_> {
             return Err(format!(
                 "--resume names partition {index}, which topic {:?} does not have",
                 self.source
+            )
+            .into());
+        }
+        if let Some(id) =
+            partitions.iter().find(|id| !resumed.is_empty() && !resumed.contains_key(&id.partition))
+        {
+            return Err(format!(
+                "--resume lacks partition {}, so it would be copied again; name every partition",
+                id.partition
             )
             .into());
         }

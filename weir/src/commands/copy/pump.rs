@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::time::{Instant, sleep};
-use weir_client::{Consumer, Delivery, Error, Producer, ProducerRecord, Record, TopicPartition};
+use weir_client::{Consumer, Delivery, Error, ErrorCode, Producer, ProducerRecord, Record, TopicPartition};
 
 use crate::commands::retention::Retention;
 use crate::console::{Signals, show_warnings};
@@ -90,6 +90,12 @@ impl Ledger<'_> {
             let (reason, may_be_written) = match result {
                 Ok(written) if written.timestamp_ms() == first.timestamp_ms => (None, true),
                 Ok(_) => (Some("the target has replaced its timestamp".to_owned()), true),
+                Err(error) if error.code() == Some(ErrorCode::MESSAGE_TOO_LARGE) => (
+                    Some(format!(
+                        "{error}; raise the target's max.message.bytes, or give --target-command-property compression.type=zstd"
+                    )),
+                    false,
+                ),
                 Err(error) => (Some(error.to_string()), error.is_retriable() || error.code().is_none()),
             };
             if let Some(reason) = reason {

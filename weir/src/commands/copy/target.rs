@@ -12,32 +12,36 @@ use weir_client::{
 use super::pump::Limits;
 use crate::commands::admin::Outcome;
 use crate::commands::connection::warn;
-use crate::commands::offsets::logs;
+use crate::commands::figures::Figures;
+use crate::commands::offsets::{Log, logs};
 use crate::commands::partitions::require_permissions;
 use crate::commands::retention::value;
 
 const TIMESTAMP_TYPE: &str = "message.timestamp.type";
+const RETENTION_BYTES: &str = "retention.bytes";
 const NO_LIMIT: &str = "9223372036854775807";
-/// The configs that would replace or refuse old timestamps, with the values that they have until the copy is complete.
-const DEFERRED: [(&str, &str); 3] = [
+/// The configs that would replace or refuse old timestamps, or delete a copy that is larger than its source, with the values that they
+/// have until the copy is complete.
+const DEFERRED: [(&str, &str); 4] = [
+    (RETENTION_BYTES, "-1"),
     (TIMESTAMP_TYPE, "CreateTime"),
     ("message.timestamp.before.max.ms", NO_LIMIT),
     ("message.timestamp.difference.max.ms", NO_LIMIT),
 ];
 /// The configs that decide which records a topic takes and keeps. The source may have them from its brokers, whose defaults
 /// differ from those of the target's.
-const INHERITED: [&str; 7] = [
+const INHERITED: [&str; 6] = [
     "cleanup.policy",
     "delete.retention.ms",
     "max.message.bytes",
     "message.timestamp.after.max.ms",
     "min.compaction.lag.ms",
-    "retention.bytes",
     "retention.ms",
 ];
 /// How long a broker may take to show a change of the configs.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
 
+type Logs = BTreeMap<TopicPartition, Log>;
 type Values = BTreeMap<String, String>;
 
 /// The target as the command line describes it.
@@ -76,6 +80,13 @@ impl Target<'_> {
             }
             existing => self.check(admin, source, &existing?, is_resumed).await?,
         };
+        let compacts = |configs| value(configs, "cleanup.policy").contains("compact");
+        if compacts(&prepared.configs) && !compacts(configs) {
+            warn(&format!(
+                "topic {:?} is compacted, unlike the source, so it will keep only the last record of each key",
+                self.name
+            ));
+        }
         require_permissions(admin, self.name, &[AclOperation::Write]).await?;
         Ok(prepared)
     }
@@ -202,14 +213,88 @@ impl Prepared {
         }
     }
 
-    /// Sets the configs that had to wait for the records.
-    pub(super) async fn finish(&self, admin: &Admin, name: &str) -> Outcome {
-        let change = |(name, value)| ConfigChange::set(name, value);
-        if self.deferred.is_empty() {
-            return Ok(());
+    /// The `retention.bytes` that the target has once the copy is complete, if it deletes records.
+    fn limit_bytes(&self) -> Option<u64> {
+        let limit =
+            self.deferred.get(RETENTION_BYTES).map_or(value(&self.configs, RETENTION_BYTES), String::as_str);
+        limit.parse().ok().filter(|_| value(&self.configs, "cleanup.policy").contains("delete"))
+    }
+
+    /// The target's logs, if [`Self::finish`] needs them.
+    pub(super) async fn logs(&self, admin: &Admin, name: &str, partitions: usize) -> Outcome<Logs> {
+        if self.is_created || self.limit_bytes().is_none() {
+            return Ok(Logs::new());
         }
-        let altered =
-            admin.alter_config(&ConfigResource::topic(name), self.deferred.iter().map(change)).await;
-        altered.map_err(|error| format!("all records are copied, but the configs of their timestamps differ from the source's: {error}").into())
+        logs(
+            admin,
+            &Vec::from_iter((0..i32::try_from(partitions)?).map(|index| TopicPartition::new(name, index))),
+        )
+        .await
+    }
+
+    /// Says which partition has more of the copy than `retention.bytes` keeps. The source's size does not tell, because the
+    /// copy is compressed anew.
+    async fn excess(
+        &self,
+        admin: &Admin,
+        name: &str,
+        before: &Logs,
+        timeout: Option<Duration>,
+    ) -> Outcome<Option<String>> {
+        let Some(limit) = self.limit_bytes() else { return Ok(None) };
+        let topic = admin.describe_topic(name).await?;
+        let ids = Vec::from_iter(topic.partitions.iter().map(|it| TopicPartition::new(name, it.partition)));
+        let (after, mut figures) = (logs(admin, &ids).await?, Figures::new(admin, timeout));
+        for (it, id) in topic.partitions.iter().zip(&ids) {
+            let Some(log) = after.get(id) else { continue };
+            // A deferred limit meets the records of earlier runs too.
+            let first = before
+                .get(id)
+                .filter(|_| !self.deferred.contains_key(RETENTION_BYTES))
+                .map_or(log.start, |it| it.end);
+            let sizes = figures.sizes(it.leader.unwrap_or(-1), std::slice::from_ref(id)).await;
+            let share = (log.end - first) as f64 / (log.end - log.start).max(1) as f64;
+            let is_copied_to = self.is_created || before.contains_key(id);
+            if is_copied_to
+                && (log.start > first
+                    || sizes.get(id).is_some_and(|bytes| *bytes as f64 * share > limit as f64))
+            {
+                return Ok(Some(format!("the copy in {id} is larger than retention.bytes={limit}")));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Sets the configs that had to wait for the records, and fails if the target's size limit would not keep them all.
+    pub(super) async fn finish(
+        mut self,
+        admin: &Admin,
+        name: &str,
+        before: &Logs,
+        timeout: Option<Duration>,
+    ) -> Outcome {
+        let differ = |error: &dyn std::fmt::Display| {
+            format!("all records are copied, but some configs differ from the source's: {error}")
+        };
+        let excess = self.excess(admin, name, before, timeout).await.map_err(|error| differ(&error))?;
+        let is_unset = excess.is_some() && self.deferred.remove(RETENTION_BYTES).is_some();
+        if !self.deferred.is_empty() {
+            let changes = self.deferred.iter().map(|(name, value)| ConfigChange::set(name, value));
+            admin
+                .alter_config(&ConfigResource::topic(name), changes)
+                .await
+                .map_err(|error| differ(&error))?;
+        }
+        match excess {
+            Some(excess) if is_unset => Err(differ(&format!(
+                "{excess}, so the target has no size limit; set one with `weir config alter {name}`"
+            ))
+            .into()),
+            Some(excess) => {
+                Err(format!("{excess}, so its oldest records may be deleted; raise that, and copy again")
+                    .into())
+            }
+            None => Ok(()),
+        }
     }
 }
