@@ -157,7 +157,10 @@ impl ProducerIdQuota {
         while released < bytes
             && let Some(mut inner) = self.lock_unless_growing()
         {
-            if !inner.evict(&self.table, min_idle_ms, now_ms) {
+            // Recovered entries come first, and their idle time is only known to reach back to the recovery.
+            if now_ms.saturating_sub(inner.recovered_ms) < min_idle_ms
+                || !inner.evict(&self.table, min_idle_ms, now_ms)
+            {
                 break;
             }
             inner.release_unused();

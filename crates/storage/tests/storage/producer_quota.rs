@@ -70,6 +70,7 @@ fn a_recovered_producer_with_old_timestamps_is_not_stored_twice() {
     drop(manager);
     let manager = home.start(restart_ms).unwrap();
     let log = log(&manager, 0);
+    assert_eq!(manager.shared().producer_ids.reclaim(u64::MAX, RETRY_MS, restart_ms), 0);
     assert_eq!((100..300).filter(|id| produce(&log, *id, 0, restart_ms).is_ok()).count(), 100);
     assert!(lacks_memory(&append(&log)));
 }
