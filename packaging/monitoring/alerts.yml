@@ -109,3 +109,11 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} cannot copy or delete remote segments'
           description: Local segments accumulate. See remote_storage in /health.
+      - alert: WeirGroupStalled
+        # A lag of 1 can be the marker of a transaction, which some clients never commit.
+        expr: weir_group_max_partition_lag > 1 and changes(weir_group_offset_sum[5m]) == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Group {{ $labels.group }} makes no progress in {{ $labels.topic }}'
+          description: Records are waiting, but its offsets do not move. Check its consumers, or delete the group if it is obsolete.

@@ -18,6 +18,12 @@ def follow(test, server, name, build, variables=None):
     return terminal.count
 
 
+def provide_python(test):
+    (path := test.scratch / "bin").mkdir()
+    (path / "python").write_text(f'#!/bin/sh\nexec "{sys.executable}" "$@"\n')
+    (path / "python").chmod(0o755)
+
+
 @pytest.mark.jvm
 def test_java(test):
     server = Weir(test, overrides={"num.partitions": 1})
@@ -31,8 +37,14 @@ def test_java(test):
 @pytest.mark.slow
 def test_python(test):
     variables = {"PYTHONPATH": str(python_package.assemble(test.scratch / "package"))}
-    (path := test.scratch / "bin").mkdir()
-    (path / "python").write_text(f'#!/bin/sh\nexec "{sys.executable}" "$@"\n')
-    (path / "python").chmod(0o755)
+    provide_python(test)
     count = follow(test, Weir(test), "python", "pip install confluent-kafka ../../bindings/python", variables)
     test.prove(f"the {count} commands of the Python example read a topic under a limit")
+
+
+@pytest.mark.jvm
+@pytest.mark.seconds(20)
+def test_fixtures_for_tests(test):
+    provide_python(test)
+    count = follow(test, Weir(test), "tests", "pip install pytest confluent-kafka")
+    test.prove(f"the {count} commands of the example run a pytest test and a JUnit test, each on a temporary broker")

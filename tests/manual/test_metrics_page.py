@@ -37,13 +37,15 @@ def scrape(server):
     return found
 
 
-def after_some_requests(server, topic_config=None):
+def after_some_requests(server, topic_config=None, with_group=False):
     """Some labels appear only with a topic, a request or an error."""
     client = server.wire()
     if not server.partition("t").exists():
         equal(client.create_topic("t", 1, topic_config), 0, "CreateTopics")
     wait_until(lambda: client.produce("t", 0, wire.batch([b"a"]))[0] == 0, "Produce")
     equal(client.produce("t", 1, wire.batch([b"a"]))[0], 3, "Produce to a missing partition")
+    if with_group:
+        wait_until(lambda: client.find_coordinator("g") == 0 and client.commit("g", "t", 0, 0) == 0, "OffsetCommit")
     # A request is counted after its response is sent, and before the next request of its connection is read.
     equal(client.produce("t", 0, wire.batch([b"a"]))[0], 0, "Produce")
     return scrape(server)
@@ -112,7 +114,7 @@ def test_the_page_of_metrics_is_fresh(test):
         others["cluster"] = after_some_requests(member)
         # The other metrics of a combined node are its controller's, and depend on the release of Kafka.
         others["child JVM"] = {name: it for name, it in scrape(cluster[1]).items() if name.startswith("weir_") and name not in others["cluster"]}
-    page = render(after_some_requests(Weir(test)), others)
+    page = render(after_some_requests(Weir(test), with_group=True), others)
     if os.environ.get("WEIR_WRITE_DOCS") == "1":
         PAGE.write_text(page, "utf-8")
     difference = list(difflib.unified_diff(PAGE.read_text("utf-8").splitlines(), page.splitlines(), n=0, lineterm=""))

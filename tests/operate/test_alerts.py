@@ -13,8 +13,9 @@ pytestmark = pytest.mark.external
 
 RULES = SHIPPED / "alerts.yml"
 PARTITIONS = 50
-# Each exists only in some configurations: in a cluster, with tiered storage, after an eviction. `up` is Prometheus's own.
-CONDITIONAL = {"weir_controller_lost", "weir_remote_failing_partitions", "weir_producer_evicted_idle_seconds"}
+# Each exists only in some configurations: in a cluster, with tiered storage, after an eviction, with offsets. `up` is Prometheus's own.
+CONDITIONAL = {"weir_controller_lost", "weir_remote_failing_partitions", "weir_producer_evicted_idle_seconds",
+               "weir_group_max_partition_lag", "weir_group_offset_sum"}
 
 
 def scenario(name, series, *expectations):
@@ -57,6 +58,8 @@ def test_promtool_each_rule_fires_at_its_threshold_and_not_below_it(test):
         ("WeirUnderMinIsr", "critical", "kafka_server_replicamanager_underminisrpartitioncount", "1x30", "0x30", weir),
         ("WeirStorageFailed", "critical", "kafka_log_logmanager_offlinelogdirectorycount", "1x30", "0x30", {"weir_storage_read_only_logs": "0x30"}),
         ("WeirDiskAlmostFull", "warning", "weir_storage_free_bytes", "9x30", "10x30", {"weir_storage_capacity_bytes": "100x30"}),
+        ("WeirGroupStalled", "warning", "weir_group_offset_sum", "7x30", "0+1x30", {"weir_group_max_partition_lag": "2x30"}),
+        ("WeirGroupStalled", "warning", "weir_group_max_partition_lag", "2x30", "1x30", {"weir_group_offset_sum": "7x30"}),
         ("WeirRemoteStorageFailing", "warning", "weir_remote_failing_partitions", "1x30", "0x30", {}),
     ]:
         scenarios += [scenario(alert, {key: bad, **more}, (30, (alert, severity))), scenario(f"no {alert}", {key: good, **more}, (30,))]

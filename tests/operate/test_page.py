@@ -315,8 +315,9 @@ def test_long_lists_are_truncated(test, topics, groups, client_ids):
 @pytest.mark.full
 @pytest.mark.seconds(20)
 @pytest.mark.jvm
-def test_lag_of_partitions_led_elsewhere_is_unknown(test):
-    with Cluster(test, [WEIR, WEIR], properties={"offsets.topic.num.partitions": 1}) as cluster, browser() as page:
+def test_the_coordinator_has_the_lag_of_partitions_led_elsewhere(test):
+    with Cluster(test, [WEIR, WEIR], properties={"offsets.topic.num.partitions": 1},
+                 controller_properties={"broker.session.timeout.ms": 3_600_000}) as cluster, browser() as page:
         cluster.create_topic([[1, 2], [2, 1]], name="both")
         wait_until(lambda: cluster[1].wire().find_coordinator("g") == 0, "a coordinator")
         own = cluster.wait_leader("__consumer_offsets")
@@ -327,13 +328,18 @@ def test_lag_of_partitions_led_elsewhere_is_unknown(test):
             wait_until(lambda topic=topic, index=index: own.wire().commit("g", topic, index, 4) == 0, "a commit")
         visit(page, own)
         screenshot(page, "cluster")
-        pick(rows(page, "lag"), Topic="both", Partitions="2 (1 unknown)", Lag="≥ 6")
-        pick(rows(page, "lag"), Topic="elsewhere", Lag="unknown")
-        check("Lag is unknown for 2 committed offsets" in text(page, "#lag-note"), text(page, "#lag-note"))
+        pick(rows(page, "lag"), Topic="both", Partitions="2", Lag="12")
+        pick(rows(page, "lag"), Topic="elsewhere", Lag="6")
+        check('weir_group_lag{group="g",topic="both"} 12\n' in get(own, "/metrics")[2], "the metric")
         pick(rows(page, "topics"), Topic="both", Partitions="2", Led__here="1")
         visit(page, other)
         check(rows(page, "lag") == [] and "Only groups that this broker coordinates" in text(page, "#lag-note"), text(page, "#lag-note"))
-        test.prove("the coordinator gives a lower bound or no figure, and the other broker says why it lists no group")
+        other.kill()
+        visit(page, own)
+        pick(rows(page, "lag"), Topic="both", Partitions="2 (1 unknown)", Lag="≥ 6")
+        pick(rows(page, "lag"), Topic="elsewhere", Lag="unknown")
+        check("Lag is unknown for 2 committed offsets" in text(page, "#lag-note"), text(page, "#lag-note"))
+        test.prove("the coordinator asks the other leader, and gives a lower bound or no figure while that is down")
 
 
 def test_with_an_authorizer_the_other_routes_hide_names_too(test):

@@ -48,6 +48,8 @@ const EXAMPLES: &str = "\
 Examples:
   weir server                                    run a broker on 127.0.0.1:9092; topics are auto-created
   weir server server.properties --override memory.budget.bytes=64MiB
+  weir server --temporary                        run a broker for a test, and print its address
+  weir backup --to /backups/monday               copy a standalone server while it runs
   weir plan --jvm server.properties --heap 16g   compute a JVM broker's worst-case direct memory
   weir plan --takeover server.properties         check whether weir can replace this Kafka node
   weir demo                                      demonstrate the memory limit under overload
@@ -74,6 +76,9 @@ enum Command {
     /// Run a broker until SIGTERM; by default on 127.0.0.1:9092, with data in ./weir-data
     #[cfg(feature = "broker")]
     Server(commands::server::Arguments),
+    /// Copy the state of a standalone server, running or stopped, to a new directory or a tar stream
+    #[cfg(feature = "broker")]
+    Backup(commands::backup::Arguments),
     /// Print the memory plan of a broker without starting it; with --jvm, the direct memory of a JVM broker
     Plan(commands::plan::Arguments),
     /// Diagnose the memory use of a JVM broker from heap dumps, logs, jcmd output, metrics and settings
@@ -146,6 +151,8 @@ fn main() -> ExitCode {
         Command::Server(arguments) => commands::server::run(&arguments),
         #[cfg(feature = "broker")]
         Command::Image(arguments) => Ok(commands::image::run(&arguments)),
+        #[cfg(feature = "broker")]
+        Command::Backup(arguments) => commands::backup::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Plan(arguments) => commands::plan::run(&arguments),
         #[cfg(feature = "broker")]
         Command::Demo(arguments) => commands::demo::run(&arguments).map(|()| ExitCode::SUCCESS),

@@ -2,6 +2,7 @@
 //! several parts.
 
 pub(crate) mod apply_lock;
+mod high_watermarks;
 mod parts;
 mod role;
 
@@ -15,6 +16,7 @@ use weir_metadata::properties::{BrokerConfig, SecurityProtocol, keys};
 use weir_protocol::messages::ErrorCode;
 use weir_storage::Log;
 
+pub(crate) use self::high_watermarks::{HIGH_WATERMARK_BYTES, HighWatermarks};
 pub(crate) use self::parts::{
     AdvertisedListener, BrokerMemory, ConfigChanges, Coordinators, Lifecycle, MetadataState, Network, Node,
     Replicas, Security,

@@ -23,9 +23,9 @@ pub use runtime::threads::runtime;
 pub use security::tls::check_tls;
 pub use server::takeover;
 pub use server::{
-    BudgetFit, Server, ServerError, SoleVoter, alter_scram_credentials_offline, check_memory_limit,
-    check_remote_store, durability, fit_budget, is_provider_misconfigured, memory_limit_bytes,
-    ownership_warnings, plan_of, query_java_providers, restrict_umask, startup_plan,
+    BackupSource, BackupTarget, BudgetFit, Server, ServerError, SoleVoter, alter_scram_credentials_offline,
+    check_memory_limit, check_remote_store, durability, fit_budget, is_provider_misconfigured,
+    memory_limit_bytes, ownership_warnings, plan_of, query_java_providers, restrict_umask, startup_plan,
 };
 pub use telemetry::advice::{SET_BUDGET, SET_PROPERTY};
 pub use telemetry::log_levels::control_log_levels;

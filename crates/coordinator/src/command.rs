@@ -341,6 +341,13 @@ impl Effects {
 /// An event in the group coordinator that the broker should log or count in a metric.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notice {
+    /// Committed offsets were beyond the end of their recovered logs.
+    OffsetsBeyondEnd {
+        /// The group id.
+        group_id: Arc<str>,
+        /// The number of partitions whose offset was lowered; 0 if the offsets stay, because a tool may have stored them.
+        lowered: usize,
+    },
     /// A rebalance begins, or a member leaves during one.
     PreparingRebalance {
         /// The group id.
@@ -448,6 +455,17 @@ impl fmt::Display for Sanitized<'_> {
 impl fmt::Display for Notice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Notice::OffsetsBeyondEnd { group_id, lowered: 0 } => write!(
+                f,
+                "group {} has offsets beyond the ends of recovered logs; they stay, because it has never had a member. If they \
+                 are positions of a consumer, reset them, or it will skip records",
+                Sanitized(group_id)
+            ),
+            Notice::OffsetsBeyondEnd { group_id, lowered } => write!(
+                f,
+                "group {} had read records that {lowered} partitions no longer have; it continues at their recovered ends",
+                Sanitized(group_id)
+            ),
             Notice::PreparingRebalance { group_id, generation_id, reason } => {
                 let (group_id, reason) = (Sanitized(group_id), Sanitized(reason));
                 match *generation_id {

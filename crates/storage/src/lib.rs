@@ -27,7 +27,7 @@ mod topic_partition;
 
 pub use dir::{checkpoint, log_dir, partition_metadata};
 pub use fs::{disk, faults};
-pub use log::leader_epoch;
+pub use log::{capture, leader_epoch};
 pub use producer::snapshot as producer_snapshot;
 pub use segment::{offset_index, time_index, transaction_index};
 

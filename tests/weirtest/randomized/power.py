@@ -21,6 +21,8 @@ from weirtest.randomized.schedule import (
 )
 
 ALL_TOPICS = (*TOPICS, *INTERNAL)
+# The backups that are taken of a standalone server in each round, and restored.
+BACKUPS = 5
 
 
 def generate(seed: int, rounds: int, is_standalone: bool) -> tuple[Layout, list[Step]]:
@@ -45,7 +47,7 @@ def _round(chance: random.Random, brokers: tuple[int, ...]) -> list[Call]:
         # A member opens its logs only once its former session has expired.
         longest_s = {SERVING: 2, STOPPING: 0.5 if others else 0.1, STARTING: 6 if others else 0.4}[moment]
         calls += [("crash", victim, moment, round(chance.uniform(0, longest_s), 3), chance.random() < 0.8), ("recover", victim)]
-    return [*calls, ("settle",)]
+    return [*calls, *([] if others else [("back_up", BACKUPS)]), ("settle",)]
 
 
 def _action(chance: random.Random, victim: int, brokers: tuple[int, ...]) -> Call:

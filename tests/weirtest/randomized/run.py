@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from weirtest import history, jvm
 from weirtest.kit import WAIT, Test
-from weirtest.randomized import disk, power
+from weirtest.randomized import backup, disk, power
 from weirtest.randomized.actions import Actions
 from weirtest.randomized.audit import Audit, Check
 from weirtest.randomized.clients import Clients
@@ -138,6 +138,10 @@ class Operator:
             if not (found := violations()) or time.monotonic() > deadline:
                 return history.expect_none(list(dict.fromkeys(found)), f"after {self.case.limit_s} s {when}")
             time.sleep(0.4)
+
+    def back_up(self, count: int) -> bool:
+        backup.back_up(self.clients, count)
+        return True
 
     def settle(self) -> bool:
         self._work_around_faults()

@@ -11,13 +11,14 @@ use serde_json::Value;
 use weir_client::{Admin, ClientConfig, ConsumerConfig, IsolationLevel, OffsetReset};
 use weir_doctor::terminal::plain;
 
-use super::connection::{ConnectionArgs, block_on};
+use super::connection::{ConnectionArgs, block_on, warn};
 use super::print;
 
 /// The default of `--timeout`.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The only property of a consumer that applies where a command reads records.
 const BUFFER_MEMORY: &str = "buffer.memory";
+const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 /// The arguments of every administrative command.
 #[derive(Debug, Args)]
@@ -92,12 +93,39 @@ impl AdminArgs {
     ) -> Result<(), String> {
         let mut report = Report { is_json: self.is_json(), ..Report::default() };
         command(&mut report)?;
-        if report.has_items {
-            report.write("\n]\n");
-        } else if report.is_json && report.failures.is_empty() {
-            report.write("[]\n");
-        }
-        if report.failures.is_empty() { Ok(()) } else { Err(report.failures.join("\nweir: ")) }
+        report.end()
+    }
+
+    /// Connects, and runs `command` again and again. On a terminal, each output replaces the last one. Only a failure of the
+    /// first run ends it, because an outage is when people watch.
+    pub(super) fn watch(
+        &self,
+        pause: Duration,
+        command: impl AsyncFn(&Admin, &mut Report) -> Outcome,
+    ) -> Result<(), String> {
+        let config = self.config()?;
+        block_on(async {
+            let (admin, mut is_first) = (connect(config).await?, true);
+            loop {
+                let mut report = Report { is_json: self.is_json(), ..Report::default() };
+                if io::stdout().is_terminal() {
+                    report.write(CLEAR_SCREEN);
+                }
+                let outcome = command(&admin, &mut report).await;
+                report.note(outcome);
+                match report.end() {
+                    Err(failures) if is_first => return Err(failures),
+                    Err(failures) => warn(&failures),
+                    Ok(()) => {}
+                }
+                // The empty line that separates two outputs also finds out whether their reader is gone.
+                if writeln!(io::stdout()).is_err() {
+                    return Ok(());
+                }
+                is_first = false;
+                tokio::time::sleep(pause).await;
+            }
+        })
     }
 
     pub(super) fn is_json(&self) -> bool {
@@ -123,6 +151,16 @@ pub(super) struct Report {
 }
 
 impl Report {
+    /// Ends the output, and returns the failures.
+    fn end(&mut self) -> Result<(), String> {
+        if self.has_items {
+            self.write("\n]\n");
+        } else if self.is_json && self.failures.is_empty() {
+            self.write("[]\n");
+        }
+        if self.failures.is_empty() { Ok(()) } else { Err(self.failures.join("\nweir: ")) }
+    }
+
     /// Adds an element to the JSON array.
     pub(super) fn item(&mut self, item: Value) {
         if self.is_json {

@@ -4,6 +4,8 @@ use std::io::{self, ErrorKind, Write};
 
 pub(crate) mod acl;
 mod admin;
+#[cfg(feature = "broker")]
+pub(crate) mod backup;
 pub(crate) mod bench;
 pub(crate) mod cluster;
 pub(crate) mod config;

@@ -13,6 +13,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::{Notify, oneshot};
 use weir_broker::{BudgetFit, SET_BUDGET, SET_PROPERTY, Server, ServerError, SoleVoter};
 use weir_metadata::properties::{BrokerConfig, Note, NoteLevel, PropertySet, keys};
+use weir_storage::disk::Disk;
 
 use super::server_signals::{HangUp, Request, Signals};
 use crate::journal::StandardError;
@@ -27,6 +28,9 @@ pub(crate) struct Arguments {
     properties: PropertyArguments,
     #[command(flatten)]
     log: LogOptions,
+    /// For tests: use free ports, no syncs and a directory that is removed at the end, and print the address when ready
+    #[arg(long, conflicts_with = "file")]
+    temporary: bool,
     /// Choose memory.budget.bytes for a container with this memory limit, as `weir plan --container-limit` does
     #[arg(long, value_name = "SIZE", value_parser = super::plan::size)]
     container_limit: Option<u64>,
@@ -72,8 +76,9 @@ fn serve(arguments: &Arguments, logger: Logger, hang_up: HangUp, notifier: &Noti
         let notifier = notifier.clone();
         weir_broker::observe_progress(move |step, wait| notifier.progress(step, wait));
     }
-    let (loaded, environment, written) = arguments
-        .properties
+    let mut properties = arguments.properties.clone();
+    let _directory = arguments.temporary.then(|| properties.make_temporary()).transpose()?;
+    let (loaded, environment, written) = properties
         .load_for_server()
         .map_err(|failure| Failure { reason: format!("{}{SET_PROPERTY}", failure.reason), ..failure })?;
     logger.configure(loaded.config.get(keys::LOGGING_LEVEL).as_deref()).map_err(Failure::misconfiguration)?;
@@ -90,7 +95,8 @@ fn serve(arguments: &Arguments, logger: Logger, hang_up: HangUp, notifier: &Noti
     log_notes(environment.iter().chain(&loaded.notes));
     weir_broker::log_panics();
     let settings = Arc::new(Settings {
-        properties: arguments.properties.clone(),
+        properties,
+        is_temporary: arguments.temporary,
         at_startup: written,
         logger,
         reload_requested: Notify::new(),
@@ -182,7 +188,8 @@ async fn start_and_serve(
     let (interrupt, interrupted) = oneshot::channel();
     let watch = tokio::spawn(watch_startup(signals, Arc::clone(settings), is_started, interrupt));
     let interrupted = async { drop(interrupted.await) };
-    let server = match Server::start(config.clone(), can_grow, interrupted).await {
+    let disk = if settings.is_temporary { Disk::without_syncs() } else { Disk::new() };
+    let server = match Server::start_on(disk, config.clone(), can_grow, interrupted).await {
         Ok(server) => Some(server),
         Err(error @ ServerError::LoweredBudgetTooSmall) => {
             tracing::info!("{error}; starting again with a larger one");
@@ -286,6 +293,12 @@ async fn serve_until_signal(
     let addresses: Vec<String> = server.addresses().iter().map(ToString::to_string).collect();
     let status = format!("serving on {}", addresses.join(", "));
     notifier.ready(&status);
+    if settings.is_temporary
+        && let Some(address) = addresses.first()
+        && let Err(error) = super::print(&format!("{address}\n"))
+    {
+        tracing::warn!("{error}");
+    }
     // Reloading is a future of its own, so that a file that hangs does not keep the broker from shutting down.
     let mut reloading = pin!(async {
         loop {
@@ -311,6 +324,7 @@ async fn serve_until_signal(
 /// The sources of the properties, which SIGHUP reads again.
 struct Settings {
     properties: PropertyArguments,
+    is_temporary: bool,
     /// The properties as they were written at startup, with their references to config providers.
     at_startup: PropertySet,
     logger: Logger,

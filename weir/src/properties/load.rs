@@ -200,9 +200,10 @@ fn add_embedded(properties: &mut PropertySet) {
     let is_member = properties.get(keys::PROCESS_ROLES.name).is_some_and(|it| it.value.trim() == "broker")
         || is_combined(properties);
     for (name, setting) in PropertySet::embedded().iter() {
-        // A cluster member does not get the single-node default for `offsets.topic.replication.factor`: with one replica,
-        // losing one broker would lose groups' offsets.
-        let is_for_one_node = name == keys::OFFSETS_TOPIC_REPLICATION_FACTOR.name;
+        // A cluster member keeps Kafka's defaults for these. With one replica, losing one broker would lose groups' offsets.
+        let is_for_one_node =
+            [keys::OFFSETS_TOPIC_REPLICATION_FACTOR.name, keys::GROUP_INITIAL_REBALANCE_DELAY_MS.name]
+                .contains(&name);
         if environment::written_as(properties, name).is_none() && !(is_member && is_for_one_node) {
             properties.insert(name, &setting.value, setting.origin);
         }

@@ -13,6 +13,8 @@ mod older_paths;
 #[cfg(feature = "broker")]
 mod stored;
 #[cfg(feature = "broker")]
+mod temporary;
+#[cfg(feature = "broker")]
 mod volumes;
 
 use std::ffi::OsString;

@@ -33,6 +33,7 @@ pub(super) async fn render(broker: Arc<Broker>, is_ready: bool, mut page: Page) 
     super::connection_metrics::render(&mut page, &broker).await?;
     super::sasl_metrics::render(&mut page, &broker).await?;
     groups(&mut page, &broker).await?;
+    super::lag_metrics::render(&mut page, &broker).await?;
     super::transaction_metrics::render(&mut page, &broker).await?;
     logs(&mut page, &broker).await?;
     super::cleaner_metrics::render(&mut page, &broker).await?;

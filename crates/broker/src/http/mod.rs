@@ -14,6 +14,8 @@ mod connection_metrics;
 mod document;
 mod health;
 mod in_sync;
+mod lag;
+mod lag_metrics;
 mod memory_page;
 mod metrics_page;
 mod names;
@@ -29,6 +31,7 @@ mod site;
 mod status;
 mod text;
 mod tls_metrics;
+mod top_rows;
 mod transaction_metrics;
 
 use std::convert::Infallible;

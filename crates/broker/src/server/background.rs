@@ -50,8 +50,11 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
         failure.watch("the coordinator monitor", coordinator_health::watch_shards(Arc::clone(broker))),
         failure.watch("the coordinator monitor", coordinator_health::watch_sizes(Arc::clone(broker))),
     ];
-    if let Role::Member(member) = &broker.role {
-        tasks.extend(start_for_member(broker, member));
+    match &broker.role {
+        Role::Member(member) => tasks.extend(start_for_member(broker, member)),
+        Role::Standalone(_) => {
+            tasks.push(failure.watch("backups", super::backup::staging::serve(Arc::clone(broker))))
+        }
     }
     if let Role::Standalone(role) = &broker.role
         && broker.security.token_key.is_some()

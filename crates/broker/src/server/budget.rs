@@ -17,7 +17,7 @@ use crate::broker::Broker;
 use crate::plan::Layout;
 use crate::runtime::machine;
 
-const FILE_NAME: &str = "weir-memory-budget";
+pub(super) const FILE_NAME: &str = "weir-memory-budget";
 const MAX_FILE_BYTES: u64 = 32;
 /// The name under which `/health` reports a problem with the memory budget.
 const PROBLEM: &str = "memory_budget";

@@ -13,7 +13,7 @@ use weir_storage::disk::Disk;
 use crate::broker::Broker;
 use crate::coordinators::failover::Forecast;
 
-const FILE_NAME: &str = "weir-coordinator-sizes";
+pub(super) const FILE_NAME: &str = "weir-coordinator-sizes";
 const MAX_FILE_BYTES: u64 = 128;
 /// Sizes are rounded up to the next step, so that the file rarely changes.
 const STEP_BYTES: u64 = 256 << 10;

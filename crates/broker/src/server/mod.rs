@@ -4,6 +4,7 @@
 
 mod acceptor;
 mod background;
+mod backup;
 mod bootstrap;
 mod broker_configs;
 mod budget;
@@ -19,6 +20,7 @@ mod coordinator_sizes;
 mod coordinators;
 mod cordon;
 mod cruise_control;
+mod declared_topics;
 mod descriptors;
 mod directories;
 mod directory_failure;
@@ -75,6 +77,7 @@ use crate::http::HttpServer;
 use crate::runtime::now_ms;
 use crate::telemetry::progress;
 
+pub use self::backup::{BackupSource, BackupTarget};
 pub use self::budget::startup_plan;
 pub use self::container::{BudgetFit, fit_budget};
 pub use self::durability::durability;

@@ -46,6 +46,7 @@ pub fn alter_scram_credentials_offline(
     let logs =
         LogManager::lock_with_budgets(&Disk::new(), &paths, &settings, &budgets.producers, &budgets.segments)
             .map_err(ServerError::LogDirs)?;
+    super::backup::restore::adopt(&Disk::new(), &paths)?;
     logs.check_segments_fit()?;
     let identity = directories::identify(&logs, config)?;
     let was_clean = logs.dirs().iter().filter(|dir| dir.is_online()).all(|dir| dir.had_clean_shutdown());

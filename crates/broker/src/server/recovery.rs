@@ -21,6 +21,8 @@ use crate::telemetry::progress;
 
 /// How often a long startup logs its progress.
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
+/// The number of lost partitions that `/health` names. The log names all.
+const MAX_NAMED: usize = 20;
 
 /// The partitions that exist according to the metadata.
 struct Claims<'a> {
@@ -108,13 +110,14 @@ pub(super) fn choose_replicas(
     Ok(replicas)
 }
 
+/// Opens the logs. Returns a message that names the partitions whose only copy is lost, if there are any.
 pub(super) fn load_logs(
     logs: &LogManager,
     config: &BrokerConfig,
     image: &MetadataImage,
     removed_topics: HashSet<Uuid>,
     replicas: Option<&ReplicaMemory>,
-) -> Result<(), ServerError> {
+) -> Result<Option<String>, ServerError> {
     let claims = Claims { config, image, removed_topics, configs: Default::default(), replicas };
     let logged = parking_lot::Mutex::new(Instant::now());
     let (opened_count, total_count) = (AtomicUsize::new(0), AtomicUsize::new(0));
@@ -168,5 +171,16 @@ pub(super) fn load_logs(
             "recovered from an unclean shutdown"
         );
     }
-    Ok(())
+    let is_only_copy = |name| state_of(image, name).is_some_and(|state| state.replicas.len() == 1);
+    let lost = Vec::from_iter(
+        summary.gone.iter().map(|(name, _)| name).chain(&summary.shortened).filter(|name| is_only_copy(name)),
+    );
+    let names = Vec::from_iter(lost.iter().take(MAX_NAMED).map(ToString::to_string)).join(", ");
+    Ok((!lost.is_empty()).then(|| {
+        format!(
+            "{} partitions have lost records, because their files were missing or too short at startup: {names}. Restore a backup, or restart to \
+             accept the loss",
+            lost.len()
+        )
+    }))
 }

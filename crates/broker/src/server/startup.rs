@@ -8,7 +8,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use tokio::net::TcpListener;
@@ -29,8 +29,9 @@ use super::parts::PartBuilder;
 use super::source::{MetadataSource, PendingSource, Registered};
 use super::takeover::StoredState;
 use super::{
-    Server, background, budget, combined, coordinators, cordon, hung_directories, membership, memory_limit,
-    own_quorum, ownership, privacy, recovery, references, release, tiering, tls,
+    Server, background, backup, budget, combined, coordinators, cordon, declared_topics, hung_directories,
+    membership, memory_limit, own_quorum, ownership, privacy, recovery, references, release, tiering, tls,
+    wait_while,
 };
 use crate::api::table;
 use crate::broker::{Broker, BrokerMemory, Lifecycle, MetadataState, Role};
@@ -49,6 +50,8 @@ use crate::telemetry::{Telemetry, progress};
 
 /// The largest listen backlog that is requested from the kernel, unless the operator sets one.
 const MAX_BACKLOG: i64 = 1024;
+/// The longest wait, after a recovery, until the groups have forgotten the offsets of lost records.
+const GROUPS_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Server {
     /// Starts a server, and returns when it accepts connections.
@@ -68,7 +71,10 @@ impl Server {
     }
 
     /// As [`Server::start`], with the log directories on `disk`.
-    pub(super) async fn start_on(
+    ///
+    /// # Errors
+    /// As [`Server::start`].
+    pub async fn start_on(
         disk: Disk,
         config: BrokerConfig,
         is_lowered: bool,
@@ -134,6 +140,8 @@ struct Checked {
 
 /// The startup phase in which the broker is registered and its logs are open.
 struct Recovered {
+    /// Says which partitions have lost their only copy, if any have.
+    lost: Option<String>,
     registered: Registered,
     cluster_id: String,
     remote: Option<remote::Opened>,
@@ -246,6 +254,10 @@ impl Planned {
         let lock =
             || LogManager::lock_with_budgets(disk, &paths, &options, &budgets.producers, &budgets.segments);
         let mut logs = combined::lock_directories(config, lock).await.map_err(ServerError::LogDirs)?;
+        backup::restore::adopt(disk, &paths)?;
+        if let Err(error) = backup::staging::remove(&logs) {
+            tracing::warn!("cannot remove the links of an interrupted backup: {error}");
+        }
         logs.set_load_threads(layout.concurrency.recovery_per_dir, layout.concurrency.of(Work::Recovery));
         // Bind before a new directory is formatted, so that a startup that cannot listen leaves no directory behind.
         let (sockets, listeners) = bind_listeners(config).await?;
@@ -320,10 +332,10 @@ impl Checked {
         let mut registered = unless(interrupted, registering).await?;
         let removed_topics = std::mem::take(&mut registered.removed_topics);
         let replicas = registered.role.member().map(|member| member.replica_charge.lock());
-        recovery::load_logs(logs, config, &registered.image, removed_topics, replicas.as_deref())?;
+        let lost = recovery::load_logs(logs, config, &registered.image, removed_topics, replicas.as_deref())?;
         drop(replicas);
         privacy::protect_partitions(config);
-        Ok(Recovered { registered, cluster_id: identity.cluster_id, remote, tls, locked })
+        Ok(Recovered { lost, registered, cluster_id: identity.cluster_id, remote, tls, locked })
     }
 }
 
@@ -343,7 +355,7 @@ impl Recovered {
             planned,
             controller,
         } = self.locked;
-        let Self { tls, remote, cluster_id, registered, .. } = self;
+        let Self { tls, remote, cluster_id, registered, lost, .. } = self;
         let Planned { config, static_config, descriptors, budgets, layout, began, .. } = planned;
         let Registered { source, role, image, metadata_log, .. } = registered;
         let watchdog = Watchdog::start(tokio::runtime::Handle::current())
@@ -354,6 +366,9 @@ impl Recovered {
         })?;
         let telemetry =
             Arc::new(Telemetry::new(table::advertised(role.is_member()), layout.thread_plan.cores));
+        if let Some(lost) = lost {
+            telemetry.problems.set("lost_records", lost);
+        }
         let memory = BrokerMemory::new(layout, budgets);
         let metadata = MetadataState::new(metadata_log);
         let builder = PartBuilder {
@@ -464,6 +479,13 @@ impl Running {
                 return Ok(server);
             }
         }
+        if !broker.role.is_member() && broker.replicas.logs.any_log(|log| log.recovered_end().is_some()) {
+            // Once new records have those offsets, another crash would hide that the groups have not read them.
+            let groups = &broker.coordinators.groups;
+            wait_while(GROUPS_TIMEOUT, || groups.partitions_by_state().loading > 0 || groups.is_writing())
+                .await;
+        }
+        tasks.extend(declared_topics::create(broker).await);
         for (listener, socket) in broker.network.listeners.iter().zip(&sockets) {
             tracing::info!(
                 listener = listener.name,

@@ -202,6 +202,7 @@ pub(super) async fn open(
     let segments: usize = loaded.partitions.values().map(|it| it.table.iter().len()).sum();
     tracing::info!(%store, segments, "tiered storage is enabled");
     Ok(Some(Opened {
+        restored: super::backup::restore::marker(&super::config::directories(config).0),
         store,
         cache,
         loaded,

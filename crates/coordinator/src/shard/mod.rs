@@ -28,6 +28,7 @@ mod consumer;
 mod delete;
 mod inspect;
 mod join;
+mod lost_records;
 mod membership;
 mod rebalance;
 mod reclaim;

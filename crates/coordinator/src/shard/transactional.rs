@@ -14,6 +14,7 @@ use crate::command::{Effects, Notice, OffsetCommit, Reply, Token};
 use crate::config::Growth;
 use crate::error::{GroupError, ReplayError, Unavailable};
 use crate::offsets::CommittedOffset;
+use crate::offsets::TopicTag;
 use crate::records::{self, Decoded};
 use crate::shard::append::{FollowUp, Op};
 use crate::shard::{Command, Phase, Replayed, Shard, refusal};
@@ -81,6 +82,17 @@ impl PendingOffsets {
     /// The topic name and topic id of each pending offset.
     pub(crate) fn topics(&self) -> impl Iterator<Item = (&Arc<str>, Uuid)> {
         self.by_key.iter().flat_map(|((_, topic, _), all)| all.iter().map(move |it| (topic, it.topic_id)))
+    }
+
+    /// The group, topic and partition of each pending offset that is not superseded, with its topic's tag and its value.
+    pub(super) fn iter(
+        &self,
+    ) -> impl Iterator<Item = ((&Arc<str>, &Arc<str>, i32), TopicTag, &CommittedOffset)> {
+        self.by_key.iter().flat_map(|((group, topic, partition), all)| {
+            all.iter().filter_map(move |it| {
+                Some(((group, topic, *partition), it.topic_id.into(), it.value.as_ref()?))
+            })
+        })
     }
 
     fn put(&mut self, producer_id: i64, log_offset: i64, op: Op) {

@@ -147,6 +147,7 @@ fn consistency(config: &BrokerConfig, notes: &mut Vec<Note>, errors: &mut Vec<Me
             reason: "expected address:count,address:count".to_owned(),
         });
     }
+    errors.extend(config.declared_topics().err());
     http_listener(config, keys::HTTP_LISTENER, errors);
     http_listener(config, keys::HTTP_STATE_LISTENER, errors);
 }

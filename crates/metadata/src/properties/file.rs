@@ -70,6 +70,7 @@ impl PropertySet {
             ("auto.create.topics.enable", "true"),
             ("num.partitions", "1"),
             ("offsets.topic.replication.factor", "1"),
+            ("group.initial.rebalance.delay.ms", "0"),
         ] {
             set.insert(name, value, Origin::Embedded);
         }

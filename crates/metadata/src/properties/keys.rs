@@ -56,6 +56,7 @@ keys! {
     CONFIG_PROVIDERS: Vec<String> = "config.providers";
     CONNECTIONS_MAX_IDLE_MS: i64 = "connections.max.idle.ms";
     CONTROLLED_SHUTDOWN_ENABLE: bool = "controlled.shutdown.enable";
+    CREATE_TOPICS: Vec<String> = "create.topics";
     CONTROLLER_LISTENER_NAMES: Vec<String> = "controller.listener.names";
     CONTROLLER_QUORUM_BOOTSTRAP_SERVERS: Vec<String> = "controller.quorum.bootstrap.servers";
     CONTROLLER_QUORUM_FETCH_TIMEOUT_MS: i32 = "controller.quorum.fetch.timeout.ms";

@@ -22,6 +22,7 @@ pub mod cluster;
 pub mod combined;
 mod consumer_groups;
 mod cordon;
+mod declared_topics;
 mod describe;
 mod dynamic;
 mod file;

@@ -134,6 +134,7 @@ pub trait FaultHook: Send + Sync {
 #[derive(Clone, Default)]
 pub struct Disk {
     hook: Option<Arc<dyn FaultHook>>,
+    skips_syncs: bool,
 }
 
 impl std::fmt::Debug for Disk {
@@ -160,7 +161,16 @@ impl Disk {
 
     /// The real file system with a hook that can make accesses fail.
     pub fn with_hook(hook: Arc<dyn FaultHook>) -> Self {
-        Self { hook: Some(hook) }
+        Self { hook: Some(hook), skips_syncs: false }
+    }
+
+    /// The real file system without any sync, for data that ends with the process.
+    pub fn without_syncs() -> Self {
+        Self { hook: None, skips_syncs: true }
+    }
+
+    fn unless_skipped(&self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        if self.skips_syncs { Ok(()) } else { sync() }
     }
 
     fn check(&self, op: Op, path: &Path, length: u64) -> io::Result<()> {
@@ -351,7 +361,7 @@ impl Disk {
 
     #[track_caller]
     pub(crate) fn sync_data(&self, file: &File, path: &Path) -> io::Result<()> {
-        let synced = self.check(Op::Sync, path, 0).and_then(|()| file.sync_data());
+        let synced = self.check(Op::Sync, path, 0).and_then(|()| self.unless_skipped(|| file.sync_data()));
         match synced {
             Ok(()) => self.report_sync(Op::Sync, Change::Synced(file)),
             Err(_) => self.report(Change::SyncFailed(file)),
@@ -396,7 +406,7 @@ impl Disk {
     #[track_caller]
     pub(crate) fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.check(Op::SyncDir, path, 0)?;
-        File::open(path)?.sync_all()?;
+        self.unless_skipped(|| File::open(path)?.sync_all())?;
         self.report_sync(Op::SyncDir, Change::SyncedDir(path));
         Ok(())
     }
@@ -420,7 +430,7 @@ impl Disk {
     #[track_caller]
     pub(crate) fn sync_file_system(&self, path: &Path) -> io::Result<()> {
         self.check(Op::SyncDir, path, 0)?;
-        rustix::fs::syncfs(File::open(path)?)?;
+        self.unless_skipped(|| Ok(rustix::fs::syncfs(File::open(path)?)?))?;
         self.report_sync(Op::SyncDir, Change::SyncedFileSystem);
         Ok(())
     }
@@ -430,6 +440,12 @@ impl Disk {
         with_space(|| fs::rename(from, to)).map(|()| self.report(Change::Renamed(from, to)))
     }
 
+    /// Gives the file at `from` the second name `to`.
+    pub fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.check(Op::OpenWrite, to, 0)?;
+        fs::hard_link(from, to)
+    }
+
     /// Removes a file. A missing file is not an error.
     pub fn remove_file(&self, path: &Path) -> io::Result<()> {
         self.check(Op::Remove, path, 0)?;
@@ -437,13 +453,13 @@ impl Disk {
     }
 
     /// Removes a directory recursively. A missing directory is not an error.
-    pub(crate) fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+    pub fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         self.check(Op::Remove, path, 0)?;
         ignore_missing(fs::remove_dir_all(path).map(|()| self.report(Change::Removed(path))))
     }
 
     /// Creates one directory. Its parent must exist.
-    pub(crate) fn create_dir(&self, path: &Path) -> io::Result<()> {
+    pub fn create_dir(&self, path: &Path) -> io::Result<()> {
         self.check(Op::CreateDir, path, 0)?;
         with_space(|| fs::create_dir(path)).map(|()| self.report(Change::Created(path)))
     }

@@ -266,6 +266,7 @@ impl Log {
     ) {
         let (first_offset, last_offset, next_offset) =
             (header.base_offset, header.last_offset(), header.next_offset());
+        self.capture_bounds(writer);
         let segment = &*writer.active;
         let position = segment.size_bytes();
         if self.reaches_flush_messages(next_offset, config) {

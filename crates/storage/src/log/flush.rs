@@ -237,7 +237,7 @@ impl Log {
         // Release the sync lock before taking the log out of service. That step takes the lock for removing files, which
         // comes earlier in the lock order.
         drop(turn);
-        self.lifecycle.end_service();
+        self.end_service();
         for segment in self.all_segments() {
             segment.close_handles();
         }
@@ -254,7 +254,7 @@ impl Log {
     /// path.
     pub(crate) fn abandon(&self) {
         self.writer.lock().closed = true;
-        self.lifecycle.end_service();
+        self.end_service();
         for segment in self.all_segments() {
             segment.end();
         }

@@ -90,6 +90,7 @@ impl Log {
     /// Moves the log start up to `target` in memory.
     pub(super) fn advance_log_start(&self, writer: &mut Writer, target: i64) {
         if target > self.log_start_offset().get() {
+            self.capture_bounds(writer);
             self.offsets.set_log_start(target);
             self.epochs.lock().truncate_from_start(target);
             writer.touched = true;
@@ -258,7 +259,7 @@ impl Log {
     fn delete_pending_segments(&self, retained: &mut Retained) -> Result<(), StorageError> {
         let mut has_deleted = false;
         loop {
-            let _removing = self.lifecycle.lock_removal();
+            let _removing = self.lock_removal();
             if self.is_out_of_service() {
                 // Stop deleting segment files once the log is closed. The remaining ones are removed with the partition's
                 // directory, or at the next startup.

@@ -90,14 +90,8 @@ impl Mirror {
     /// Brings the copy of the log up to date: copies what has changed since the last pass, and syncs it.
     pub(crate) fn pass(&mut self, pace: Pace<'_>) -> Result<(), StorageError> {
         let (disk, is_closed) = (self.log.shared.handles.disk().clone(), self.log.is_out_of_service());
-        let entries = disk.list(self.log.dir()).context("list", self.log.dir())?;
-        // While a `.swap` file exists, copy the `.cleaned` and `.deleted` files too, because recovery uses them to decide
-        // whether to complete the swap.
-        let is_swapping = entries.iter().any(|(name, _)| name.ends_with(SWAP_SUFFIX));
-        let is_wanted =
-            |name: &str| is_swapping || !(name.ends_with(CLEANED_SUFFIX) || name.ends_with(DELETED_SUFFIX));
-        let mut names: Vec<_> =
-            entries.into_iter().filter(|(name, is_dir)| !is_dir && is_wanted(name)).map(|it| it.0).collect();
+        let mut names = Vec::new();
+        self.log.visit_lasting_files(|name| names.push(name))?;
         names.sort_unstable();
         for (name, _) in self.files.extract_if(.., |name, _| names.binary_search(name).is_err()) {
             let path = self.dir.join(name);
@@ -174,6 +168,22 @@ impl Mirror {
 }
 
 impl Log {
+    /// Calls `visit` with the name of each file that a copy of the log needs.
+    pub(super) fn visit_lasting_files(&self, mut visit: impl FnMut(String)) -> Result<(), StorageError> {
+        let (disk, mut is_swapping) = (self.log_dir.disk(), false);
+        disk.visit_entries(&self.dir, |name, _| is_swapping |= name.ends_with(SWAP_SUFFIX))
+            .context("list", &self.dir)?;
+        // While a `.swap` file exists, recovery uses the `.cleaned` and `.deleted` files to decide whether to complete the swap.
+        let is_wanted =
+            |name: &str| is_swapping || !(name.ends_with(CLEANED_SUFFIX) || name.ends_with(DELETED_SUFFIX));
+        let listed = disk.visit_entries(&self.dir, |name, is_dir| {
+            if !is_dir && is_wanted(&name) {
+                visit(name);
+            }
+        });
+        listed.context("list", &self.dir)
+    }
+
     /// Closes a log that is about to be reopened. It drops the log's producer state, so that the producers do not count
     /// twice against their limit.
     pub(crate) fn abandon_for_successor(&self) {

@@ -20,6 +20,7 @@ mod abort_check;
 mod aborted;
 pub(crate) mod append;
 mod body;
+pub mod capture;
 pub(crate) mod checked_read;
 pub(crate) mod cleaner;
 mod compacted;
@@ -95,6 +96,7 @@ pub struct LogShared {
     pub probe_interval_ms: i64,
     /// The event counters of all logs.
     pub counters: StorageCounters,
+    captured: capture::Captured,
 }
 
 impl LogShared {
@@ -108,6 +110,7 @@ impl LogShared {
             producer_id_expiration_ms: AtomicI64::new(86_400_000),
             probe_interval_ms: 1000,
             counters: StorageCounters::default(),
+            captured: capture::Captured::default(),
         }
     }
 }
@@ -284,8 +287,8 @@ impl Log {
         LogEndOffset(self.offsets.log_end())
     }
 
-    /// The log end offset that recovery found, if the log was opened after a crash. Any later records from before the crash
-    /// are lost, and new ones have their offsets.
+    /// The log end offset that recovery found, if the log was new, or was opened after a crash or from a copy. Any later
+    /// records from before are lost, and new ones have their offsets.
     pub fn recovered_end(&self) -> Option<i64> {
         Some(self.recovered_end).filter(|end| *end >= 0)
     }

@@ -84,4 +84,6 @@ pub struct StartSummary {
     pub failed: Vec<(TopicPartition, StorageError)>,
     /// Partitions whose directory is missing from an online log directory, each with its last high watermark.
     pub gone: Vec<(TopicPartition, i64)>,
+    /// Partitions whose log ends below its recovery point, so that synced records are missing.
+    pub shortened: Vec<TopicPartition>,
 }

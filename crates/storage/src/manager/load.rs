@@ -88,7 +88,7 @@ impl LogManager {
         let done = AtomicUsize::new(0);
         let opened = Mutex::new(Vec::with_capacity(jobs.len()));
         let failed = Mutex::new(Vec::new());
-        let denied = Mutex::new(HashMap::new());
+        let (denied, shortened) = (Mutex::new(HashMap::new()), Mutex::new(Vec::new()));
         let by_dir = jobs.chunk_by(|a, b| Arc::ptr_eq(&a.dir, &b.dir));
         on_threads_by_dir(by_dir, self.load_threads, |_, Job { dir, options, summarized }| {
             let is_tiered = topics.is_tiered(&options.topic_partition);
@@ -108,6 +108,9 @@ impl LogManager {
                 match self.open_log(dir, options, is_tiered, high_watermark, entry.as_ref()) {
                     Ok(log) => {
                         active_segment = Some(log.active_segment_path());
+                        if log.log_end_offset().get() < options.recovery_point {
+                            shortened.lock().push(options.topic_partition.clone());
+                        }
                         opened.lock().push(log);
                     }
                     Err(error) => failed.lock().push((unopened(), error)),
@@ -125,7 +128,7 @@ impl LogManager {
         self.shared.segments.end_reservation();
         self.fail_unwritable_dirs(denied.into_inner())?;
         let opened = opened.into_inner();
-        summary.opened = opened.len();
+        (summary.opened, summary.shortened) = (opened.len(), shortened.into_inner());
         let unchanged = opened.iter().filter(|log| log.is_from_summary()).count();
         if unchanged > 0 {
             tracing::info!(unchanged, total = opened.len(), "opened the unchanged logs from the summary");

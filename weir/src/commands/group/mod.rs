@@ -7,6 +7,7 @@ mod idle;
 mod reset;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
 use clap::{ArgGroup, Args};
@@ -20,7 +21,7 @@ use super::partitions::{TopicScope, TopicScopes};
 const EXAMPLES: &str = "\
 Examples:
   weir group list --state
-  weir group describe billing
+  weir group describe billing --watch
   weir group reset-offsets billing --topic orders --by-duration PT1H --execute
   weir group -b broker-1:9092 --delete --all-groups --prefix console-consumer- --idle-for P1D";
 
@@ -44,7 +45,7 @@ const STATES: [&str; 8] = [
     group = ArgGroup::new("action").required(true).args(["list", "describe", "delete", "delete_offsets", "reset_offsets"]),
     group = ArgGroup::new("groups").args(["group", "all_groups"]).conflicts_with("list"),
     group = ArgGroup::new("view").args(["offsets", "members", "state"]),
-    group = ArgGroup::new("describing").multiple(true).args(["offsets", "members", "verbose"])
+    group = ArgGroup::new("describing").multiple(true).args(["offsets", "members", "verbose", "watch"])
         .conflicts_with_all(["list", "delete", "delete_offsets", "reset_offsets"]),
 )]
 pub(crate) struct Arguments {
@@ -100,6 +101,10 @@ pub(crate) struct Arguments {
     /// Also describe assignments and epochs
     #[arg(long, short = 'v')]
     verbose: bool,
+    /// Describe the groups again every 2 s, or as --watch=SECONDS says, until interrupted
+    #[arg(long, short = 'w', value_name = "SECONDS", num_args = 0..=1, require_equals = true, default_missing_value = "2")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    watch: Option<u32>,
     #[command(flatten)]
     admin: AdminArgs,
     #[command(flatten)]
@@ -113,6 +118,12 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
     }
     if arguments.reset_offsets {
         return reset::run(arguments);
+    }
+    if let Some(seconds) = arguments.watch {
+        return arguments.admin.watch(Duration::from_secs(seconds.into()), async |admin, report| {
+            describe::run(arguments, admin, &arguments.group_ids(admin).await?, report).await;
+            Ok(())
+        });
     }
     arguments.admin.run(async |admin, report| {
         if arguments.list {

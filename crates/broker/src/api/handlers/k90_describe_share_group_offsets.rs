@@ -1,35 +1,32 @@
 //! DescribeShareGroupOffsets: start offsets from the share coordinators, and the lag from the partitions' leaders.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use weir_budget::{Holder, Lease};
 use weir_coordinator::share::StateCommand;
 use weir_coordinator::{Assignment, ConsumerError};
 use weir_metadata::acl::{Operation, Resource};
+use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k90_describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup as AskedGroup,
     DescribeShareGroupOffsetsResponse, DescribeShareGroupOffsetsResponseGroup as GroupResult,
     DescribeShareGroupOffsetsResponsePartition as PartitionResult,
     DescribeShareGroupOffsetsResponseTopic as TopicResult,
 };
-use weir_protocol::messages::{ErrorCode, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use weir_storage::TopicPartition;
 
 use crate::api::outcome::Responded;
 use crate::api::request::Request;
 use crate::api::typed_groups::check_share_group;
-use crate::broker::Broker;
+use crate::broker::HIGH_WATERMARK_BYTES;
 use crate::coordinators::errors::Refusal;
 use crate::share::lifecycle::lease_calls;
 
 /// The memory for one group or topic in a DescribeShareGroupOffsets response.
 const NAMED_BYTES: usize = 448;
-const PARTITION_BYTES: usize = 96;
+const PARTITION_BYTES: usize = 96 + HIGH_WATERMARK_BYTES;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Selects a dedicated connection for this API's requests to other brokers. No partition of the share state topic uses it,
-/// so stalled writes do not delay these requests.
-const LAG_LANE: u64 = u64::MAX;
-const LATEST_TIMESTAMP: i64 = -1;
 
 pub(crate) async fn handle(mut request: Request) -> Responded {
     let asked = request.decode(DescribeShareGroupOffsetsRequest::decode)?;
@@ -70,13 +67,15 @@ async fn describe(
         .call_all(&asked.group_id.as_str().into(), &known, |_| StateCommand::Summarize)
         .await;
     for topic in topics.iter_mut().filter(|topic| !topic.topic_id.is_zero()) {
-        let ends = high_watermarks(broker, topic).await;
+        let name = TopicPartition::new(topic.topic_name.as_str(), 0);
+        let key = |index| TopicPartition::new(Arc::clone(name.topic_shared()), index);
+        let mut ends = topic.partitions.iter().map(|it| (key(it.partition_index), None)).collect();
+        broker.find_high_watermarks(&mut ends, LEADER_TIMEOUT).await;
         for it in &mut topic.partitions {
             match known.binary_search(&(topic.topic_id, it.partition_index)).map(|index| &summaries[index]) {
                 Ok(Ok(state)) => {
                     (it.start_offset, it.leader_epoch) = (state.start_offset, state.leader_epoch);
-                    let end = ends
-                        .get(&it.partition_index)
+                    let end = ends[&key(it.partition_index)]
                         .filter(|_| state.start_offset >= 0 && state.delivery_complete_count >= 0);
                     it.lag = end.map_or(-1, |end| {
                         end.saturating_sub(state.start_offset)
@@ -148,38 +147,4 @@ fn select(
         }
     }
     Ok((topics, known.into()))
-}
-
-/// The high watermarks of a topic by partition. A partition whose leader does not respond is left out, and its lag
-/// is unknown.
-async fn high_watermarks(broker: &Broker, topic: &TopicResult) -> BTreeMap<i32, i64> {
-    let (mut ends, mut elsewhere) = (BTreeMap::new(), BTreeMap::<i32, Vec<ListOffsetsPartition>>::new());
-    for &PartitionResult { partition_index, .. } in &topic.partitions {
-        if let Ok(partition) = broker.replicas.topics.led_partition(&topic.topic_name, partition_index, -1) {
-            ends.insert(partition_index, partition.high_watermark().get());
-        } else if let Some(state) =
-            broker.metadata.image.load().topics().partition(topic.topic_id, partition_index)
-        {
-            elsewhere.entry(state.leader).or_default().push(ListOffsetsPartition {
-                partition_index,
-                timestamp: LATEST_TIMESTAMP,
-                ..Default::default()
-            });
-        }
-    }
-    let Some(peers) = broker.coordinators.share_states.peers() else { return ends };
-    for (node_id, partitions) in elsewhere {
-        let topics =
-            vec![ListOffsetsTopic { name: topic.topic_name.clone(), partitions, ..Default::default() }];
-        let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-        let call = async {
-            peers.turn(node_id, LAG_LANE, LEADER_TIMEOUT).await?.call(&request, LEADER_TIMEOUT).await
-        };
-        if let Ok(response) = Box::pin(call).await {
-            let found =
-                response.topics.iter().flat_map(|it| &it.partitions).filter(|it| it.error_code.is_ok());
-            ends.extend(found.map(|it| (it.partition_index, it.offset)));
-        }
-    }
-    ends
 }

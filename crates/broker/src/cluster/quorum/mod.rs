@@ -42,7 +42,7 @@ pub(crate) use voters::Voter;
 const QUEUE: usize = 64;
 /// The beginning of the message of [`MetadataLogError::Memory`], which reaches startup as text from the observer's thread.
 pub(crate) const NO_MEMORY: &str = "the cluster metadata does not fit in memory";
-const BOOTSTRAP_FILE: &str = "bootstrap.checkpoint";
+pub(crate) const BOOTSTRAP_FILE: &str = "bootstrap.checkpoint";
 
 /// Why the controller did not carry out a command.
 #[derive(Clone, Debug, thiserror::Error)]

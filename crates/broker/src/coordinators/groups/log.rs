@@ -82,6 +82,7 @@ impl GroupLog {
                 }
                 return;
             }
+            Notice::OffsetsBeyondEnd { .. } => return tracing::warn!(partition, "{notice}"),
             Notice::AppendFailed { .. } => {
                 if let Some(suppressed) = telemetry.storage_log.allow() {
                     tracing::warn!(partition, suppressed, "{OFFSETS_TOPIC}: {notice}");

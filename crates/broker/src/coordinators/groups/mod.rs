@@ -6,9 +6,11 @@ mod consumer;
 mod log;
 mod transactional;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use parking_lot::Mutex;
 use weir_coordinator::{
     AppendError, AppendId, Command, ConsumerError, Effects, GroupConfig, Limits, Notice, ReplayError,
     Replayed, Reply, Shard, Token, UncommittedIds, Usage,
@@ -49,6 +51,8 @@ pub(crate) struct GroupCoordinator {
     /// Whether a limit has refused a group request since the empty groups were last logged.
     has_refused: AtomicBool,
     log: log::GroupLog,
+    /// The partitions of the offsets topic that were loaded since startup.
+    loaded_once: Mutex<BTreeSet<i32>>,
 }
 
 impl GroupCoordinator {
@@ -71,6 +75,7 @@ impl GroupCoordinator {
             telemetry,
             has_refused: AtomicBool::new(false),
             log: log::GroupLog::new(),
+            loaded_once: Mutex::default(),
         }
     }
 
@@ -140,7 +145,18 @@ impl Coordinator for GroupCoordinator {
             partition.active_producer(id).is_some_and(|it| it.current_txn_start_offset >= 0)
         });
         // After loading, delete the offsets of topics that were deleted while this partition had no coordinator.
-        vec![shard.loaded(now_ms), shard.retain_topics(now_ms, |topic| self.topics.by_name(topic).is_some())]
+        let mut effects = vec![
+            shard.loaded(now_ms),
+            shard.retain_topics(now_ms, |topic| self.topics.by_name(topic).is_some()),
+        ];
+        // Later offsets, and in a cluster all of them, may have been committed since this broker recovered its logs.
+        if !partition.is_replicated() && self.loaded_once.lock().insert(partition.index()) {
+            effects.push(shard.forget_lost(now_ms, |name, index| {
+                let topic = self.topics.by_name(name)?;
+                Some((topic.id, topic.partition(index)?.recovered_end()?))
+            }));
+        }
+        effects
     }
 
     fn append_done(

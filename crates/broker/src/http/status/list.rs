@@ -1,45 +1,14 @@
-//! Size-limited lists for the status page. They keep only the top rows of a long scan, and stop writing JSON before the
-//! response is full.
+//! Size-limited lists for the status page. They stop writing JSON before the response is full.
 
-use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 
 use serde_json::Value;
 
 use crate::http::document::{Document, MAX_BYTES};
 
-/// The maximum number of rows that a [`TopRows`] list keeps for the status page.
-const MAX_ROWS: usize = 100;
 /// The maximum size of the JSON of all rows in a status response. The rest of the response's memory lease covers the other
 /// fields and the rows in memory.
 pub(super) const ROWS_BYTES: usize = MAX_BYTES / 8 * 5;
-
-/// A list for the status page that keeps only the [`MAX_ROWS`] rows with the lowest sort keys.
-pub(super) struct TopRows<K, V> {
-    pub(super) rows: BTreeMap<K, V>,
-    /// The number of rows that were offered to the list, including those it dropped.
-    pub(super) total: usize,
-}
-
-impl<K: Ord, V> TopRows<K, V> {
-    pub(super) fn new() -> Self {
-        TopRows { rows: BTreeMap::new(), total: 0 }
-    }
-
-    pub(super) fn offer(&mut self, key: K, row: V) {
-        self.total += 1;
-        if self.rows.len() < MAX_ROWS || self.rows.last_key_value().is_some_and(|(last, _)| key < *last) {
-            self.rows.insert(key, row);
-        }
-        if self.rows.len() > MAX_ROWS {
-            self.rows.pop_last();
-        }
-    }
-
-    pub(super) fn is_truncated(&self) -> bool {
-        self.total > self.rows.len()
-    }
-}
 
 /// A JSON object whose lists are written row by row.
 pub(super) struct Object<'a>(&'a mut Document);
@@ -85,14 +54,6 @@ mod tests {
     use weir_budget::{Budget, Holder};
 
     use super::*;
-
-    #[test]
-    fn the_lowest_keys_are_kept_and_all_are_counted() {
-        let mut top = TopRows::new();
-        (0..10_000).for_each(|n| top.offer(n * 7 % 10_000, ()));
-        assert!(top.is_truncated() && top.total == 10_000);
-        assert!(top.rows.into_keys().eq(0..MAX_ROWS));
-    }
 
     #[test]
     fn a_list_that_does_not_fit_is_valid_json_and_says_so() {

@@ -20,6 +20,7 @@ use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue, X_CONTENT_TYPE_OPTIONS
 use hyper::{Request, Response, StatusCode};
 
 use super::document::Document;
+use super::lag::OtherLeaders;
 use super::names::Names;
 use super::{Content, HTML, JSON, TEXT, plain, rendered};
 use crate::broker::Broker;
@@ -38,7 +39,10 @@ pub(super) async fn respond<B>(broker: &Broker, request: &Request<B>, names: Nam
         ("/status/disks", _) => json(broker, |document| disks::render(broker, document)).await,
         ("/status/listeners", _) => json(broker, |document| listeners::render(broker, names, document)).await,
         ("/status/waits", _) => json(broker, |document| waits::render(broker, document)).await,
-        ("/status/lag", _) => json(broker, |document| lag::render(broker, names, document)).await,
+        ("/status/lag", _) => {
+            let others = OtherLeaders::ask(broker).await;
+            json(broker, |document| lag::render(broker, &others, names, document)).await
+        }
         ("/status/history", Some(range)) => {
             json(broker, |document| history::render(broker, range, document)).await
         }

@@ -234,8 +234,7 @@ function drawLag(lag) {
   drawNote("lag-note", "Lag is the high watermark minus the committed offset.",
     truncated && `Truncated: showing the ${count(rows.length)} largest of ${plural(lag.total, "row")}.`,
     lag.cluster_member && "Only groups that this broker coordinates are listed.",
-    lag.unknown_partitions && `Lag is unknown for ${plural(lag.unknown_partitions, "committed offset")} in partitions that this broker ` +
-      "does not lead; weir group describe asks every leader.",
+    lag.unknown_partitions && `Lag is unknown for ${plural(lag.unknown_partitions, "committed offset")} in partitions whose leader has not responded.`,
     lag.unloaded_coordinator_partitions &&
       `Groups are missing: ${plural(lag.unloaded_coordinator_partitions, "partition")} of __consumer_offsets not loaded.`);
 }

@@ -5,14 +5,15 @@ use std::fmt;
 
 use serde_json::json;
 
-use super::list::{Object, ROWS_BYTES, TopRows};
+use super::list::{Object, ROWS_BYTES};
 use crate::broker::Broker;
 use crate::http::document::Document;
 use crate::http::names::Names;
+use crate::http::top_rows::{STATUS_ROWS, TopRows};
 
 pub(super) fn render(broker: &Broker, names: Names, document: &mut Document) -> fmt::Result {
     let image = broker.image();
-    let (mut top, mut total_bytes) = (TopRows::new(), 0);
+    let (mut top, mut total_bytes) = (TopRows::with_limit(STATUS_ROWS), 0);
     for known in image.topics().iter() {
         let Some(topic) = broker.replicas.topics.by_id(known.id()) else { continue };
         let (mut size_bytes, mut led) = (0, 0_u32);

@@ -167,7 +167,9 @@ impl RemoteLogManager {
             let mut state = remote.state.lock();
             // Reuse an unfinished copy only if it is this broker's own. A broker that started another copy may still write
             // or delete its objects. A plug-in may be unable to overwrite objects.
-            let is_own = |it: &RemoteSegment| !remote.is_replicated || state.last_upload == Some(it.id);
+            // The original of a restored server is such a broker.
+            let is_alone = !remote.is_replicated && self.restored.is_none();
+            let is_own = |it: &RemoteSegment| is_alone || state.last_upload == Some(it.id);
             let unfinished = state.table.unfinished_copy(&new, epochs).filter(|_| !self.has_plugin());
             let segment = unfinished.filter(is_own).unwrap_or(new);
             (state.uploading, state.last_upload) = (Some(segment.id), Some(segment.id));

@@ -40,6 +40,7 @@ impl RemoteLogManager {
         if due.is_empty() {
             return self.forget_if_deleted(remote).await.map(|()| false);
         }
+        self.check_not_restored()?;
         // Check the remote store first: a deletion also succeeds in a wrong store, and would leave the objects in the right
         // one without a metadata record.
         self.verify_store(remote).await?;
@@ -72,6 +73,10 @@ impl RemoteLogManager {
         outcome
     }
 
+    fn check_not_restored(&self) -> Result<(), TaskError> {
+        self.restored.clone().map_or(Ok(()), |marker| Err(TaskError::Restored(marker)))
+    }
+
     /// Whether the log's topic was deleted, and this broker is responsible for deleting its objects.
     fn is_deleted(&self, remote: &RemoteLog) -> bool {
         if self.is_replicated() {
@@ -94,6 +99,7 @@ impl RemoteLogManager {
         // copy is running.
         let is_unused = || Arc::strong_count(remote) == 2 && remote.state.lock().table.is_empty();
         if self.is_deleted(remote) && is_unused() {
+            self.check_not_restored()?;
             self.store.delete_partition(&remote.id).await?;
             self.logs.lock().remove(&remote.key());
         }

@@ -27,6 +27,7 @@ mod store_check;
 mod tasks;
 
 use std::collections::HashMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -151,6 +152,8 @@ pub(crate) struct Opened {
     pub(crate) max_borrowed_copies: usize,
     /// The threads that validate downloaded batches.
     pub(crate) check_threads: usize,
+    /// The file that marks this server as restored from a backup. The original may still need the remote objects.
+    pub(crate) restored: Option<PathBuf>,
 }
 
 /// Manages tiered storage for all partitions: their remote logs and the tasks that work on them.
@@ -175,6 +178,8 @@ pub(crate) struct RemoteLogManager {
     task_interval: std::time::Duration,
     plugin_timeout: std::time::Duration,
     idle: tasks::IdleMeter,
+    /// [`Opened::restored`].
+    restored: Option<PathBuf>,
 }
 
 impl RemoteLogManager {
@@ -182,7 +187,7 @@ impl RemoteLogManager {
     /// server.
     pub(crate) fn new(
         config: &BrokerConfig,
-        Opened { store, cache, loaded, max_borrowed_copies, check_threads }: Opened,
+        Opened { store, cache, loaded, max_borrowed_copies, check_threads, restored }: Opened,
         memory: &Memory,
         topics: Arc<Topics>,
         telemetry: Arc<Telemetry>,
@@ -238,6 +243,7 @@ impl RemoteLogManager {
             task_interval: std::time::Duration::from_millis(interval_ms),
             plugin_timeout: std::time::Duration::from_millis(plugin_timeout_ms),
             idle: tasks::IdleMeter::default(),
+            restored,
         };
         manager.set_quotas(config);
         let manager = Arc::new(manager);

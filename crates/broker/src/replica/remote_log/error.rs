@@ -51,6 +51,12 @@ pub(crate) enum TaskError {
     Unrecorded(std::ops::Range<i64>),
     #[error("cannot start from remote storage: {0}")]
     Restore(String),
+    #[error(
+        "a restored server deletes no remote segment, because the original may need it. Once the original is gone for good, \
+         remove {} and restart",
+        .0.display()
+    )]
+    Restored(std::path::PathBuf),
 }
 
 impl TaskError {

@@ -183,7 +183,7 @@ fn requests(replaced: Release, is_member: bool, report: &mut Report) {
             format!(
                 "these request versions were removed in Kafka 4 and are not supported: {}. Java clients before \
                  0.11 send them, and so do some libraries with higher version numbers: kafka-node 5.0.0 sends Produce v2 and \
-                 Fetch v2. To find such clients, check the version tag of Kafka's RequestsPerSec metric",
+                 Fetch v2, and lua-resty-kafka 0.07 Produce v0 to v2. To find such clients, check the version tag of Kafka's RequestsPerSec metric",
                 versions.join(", ")
             ),
         );

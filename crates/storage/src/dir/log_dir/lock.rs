@@ -20,7 +20,7 @@ use crate::sync::rank::DIR_LOCK;
 use crate::sync::{Mutex, MutexGuard};
 
 /// The file whose lock shows that a directory is in use.
-pub(crate) const LOCK_FILE: &str = ".lock";
+pub const LOCK_FILE: &str = ".lock";
 
 /// Directories locked by this process: (device, inode).
 static LOCKED: LazyLock<Mutex<HashSet<(u64, u64)>>> = LazyLock::new(Mutex::default);

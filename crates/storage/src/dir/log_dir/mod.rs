@@ -17,7 +17,7 @@ use weir_protocol::wire::Uuid;
 
 use self::checkpoints::LogStarts;
 pub use self::clean_shutdown::{CLEAN_SHUTDOWN_FILE, parse_clean_shutdown};
-pub(crate) use self::lock::LOCK_FILE;
+pub use self::lock::LOCK_FILE;
 use self::lock::{Lock, acquire, identity};
 pub use self::meta_properties::{META_PROPERTIES, MetaProperties};
 use crate::dir::backlog::RecoveryBacklog;

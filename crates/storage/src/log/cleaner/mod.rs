@@ -191,7 +191,7 @@ impl Log {
     /// Interrupts the cleaner pass in progress. Call it before a truncation to `offset`, and hold the guard until that
     /// ends.
     pub(crate) fn interrupt_cleaning(&self, offset: i64) -> MutexGuard<'_, (), REMOVAL> {
-        let no_swap = self.lifecycle.lock_removal();
+        let no_swap = self.lock_removal();
         if offset < self.log_end_offset().get() {
             self.cleaning.truncations.fetch_add(1, Ordering::AcqRel);
             // The truncation removes the whole batch that contains `offset`, and a batch lies within one segment.
@@ -204,7 +204,7 @@ impl Log {
 
     /// Takes a lock that prevents the partition's deletion. After a deletion, this log's paths may name another log's files.
     fn lock_paths(&self) -> Result<MutexGuard<'_, (), REMOVAL>, CleanerError> {
-        let guard = self.lifecycle.lock_removal();
+        let guard = self.lock_removal();
         if self.is_out_of_service() { Err(CleanerError::Interrupted) } else { Ok(guard) }
     }
 }

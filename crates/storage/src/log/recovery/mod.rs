@@ -168,7 +168,7 @@ impl Log {
             last_append_ms: AtomicI64::new(options.now_ms),
             segment_account,
             origin,
-            recovered_end: if options.clean { -1 } else { loaded.log_end },
+            recovered_end: if options.clean && !loaded.touched { -1 } else { loaded.log_end },
         });
         log.unsynced.set_flush_messages(log.config().flush_messages);
         log.set_only_copy(!is_replicated);

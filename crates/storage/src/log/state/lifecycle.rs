@@ -28,9 +28,7 @@ impl Lifecycle {
         self.removal.lock()
     }
 
-    /// Takes the log out of service, after any removal of files that is in progress.
-    pub(in crate::log) fn end_service(&self) {
-        let _no_removal = self.lock_removal();
+    pub(in crate::log) fn end_service(&self, _no_removal: &MutexGuard<'_, (), REMOVAL>) {
         self.is_out_of_service.store(true, Ordering::Release);
     }
 
