@@ -14,7 +14,7 @@ from confluent_kafka import Producer
 
 from client.shared import ALL, WEIR, on
 from client.test_admin_commands import HOUR_MS, Command, fill
-from client.test_console import MIB, fails, numbered, produce, rss_anon, start
+from client.test_console import MIB, numbered, produce, rss_anon, start
 from client.test_ranges_and_defaults import transaction
 from weirtest import brokers
 from weirtest.kit import WAIT, check, equal, wait_until
@@ -100,7 +100,9 @@ def test_a_target_that_would_lose_or_move_records_is_refused(t):
         topic.fails(reason, "copy", source, target)
         equal(records(t, target), [], f"the records of the target that {reason}")
     target = t.topic(partitions=2, cleanup_policy="compact")
-    fails(start(t, "topic", "copy", source, target), "is compacted, unlike the source", "has no key")
+    process = start(t, "topic", "copy", source, target)
+    warning, reason = process.communicate(timeout=WAIT)[1].decode().splitlines()
+    check(process.returncode == 1 and "is compacted, unlike the source" in warning and "has no key" in reason, warning, reason)
     equal(records(t, target), [], "the records of the compacted target")
     topic("copy", source, target := t.topic(partitions=2, retention_ms=HOUR_MS), "--since", "59m")
     equal(len(records(t, target)), 2, "the records that are young enough")
