@@ -28,6 +28,27 @@ def closing_with_finally(consumer):
     return closing()
 
 
+def test_a_message_whose_exception_is_caught_is_not_committed(t):
+    topic, group = t.filled(10), t.name("g")
+
+    def work(consumer, fails_at):
+        try:
+            while True:
+                if (message := consumer.poll(WAIT)).offset() == fails_at:
+                    raise KeyboardInterrupt
+                if message.offset() == 6:
+                    return
+        except KeyboardInterrupt:
+            pass
+    for fails_at, expected in ((0, 0), (3, 3), (None, 7)):
+        consumer = t.consumer(group_id=group)
+        consumer.subscribe([topic])
+        work(consumer, fails_at)
+        consumer.close()
+        equal(committed(t, group, topic), expected, f"the offset after an exception at {fails_at}")
+    t.prove("a close after a caught exception leaves the interrupted message to the next run")
+
+
 @pytest.mark.parametrize("closing", [lambda consumer: consumer, closing_with_finally], ids=["with", "finally"])
 @pytest.mark.parametrize("take, size", [(lambda it: read(it, 1), 1), (lambda it: it.consume(3, WAIT), 3)], ids=["poll", "consume"])
 def test_messages_whose_processing_raises_are_not_committed(t, closing, take, size):

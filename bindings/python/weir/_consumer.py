@@ -221,7 +221,7 @@ class Consumer:
     def close(self) -> None:
         """Commits the stored offsets if `enable.auto.commit` is set, and leaves the group. `on_revoke` runs in this call.
 
-        While an exception is being raised or handled, the commit leaves out the messages of the latest poll."""
+        After an exception, even a caught one, the commit leaves out the messages of the latest poll."""
         self.__session.close(self)
 
     def __enter__(self) -> Self:

@@ -14,6 +14,7 @@ from confluent_kafka import KafkaError, KafkaException
 
 from weir import _native, _oauth, _threads
 from weir._config import Config
+from weir._interruptions import Interruptions
 from weir._link import CLOSED, SLICE_SECONDS, Link
 from weir._native import Message
 from weir._partitions import NO_POSITION, Partitions, Positions, absolute, topic_partition
@@ -37,7 +38,7 @@ class Session:
         self.partitions = Partitions(link, values["enable.auto.offset.store"], "enable.auto.offset.store" not in config.given)
         self._reports = Reports(config, link, self.partitions)
         self._max_copied_bytes = link.native.counters()["limit_bytes"] // 4
-        self._served = time.monotonic()
+        self._served, self._interruptions = time.monotonic(), Interruptions()
         self._callbacks: dict[str, Callable[..., Any] | None] = {}
         self._is_subscribed = self._has_joined = self._has_overrun = False
         self._rebalance: Rebalance | None = None
@@ -81,6 +82,7 @@ class Session:
             self.partitions.unreturned.pop(id(messages), None)
         if messages:
             self._served = time.monotonic()
+            self._interruptions.watch(sys._getframe(1).f_back)
         # Another thread may still be reading the list, and the program may change its own.
         return messages.copy()
 
@@ -208,7 +210,7 @@ class Session:
 
     def _commit_automatically(self, keys: Iterable[Key]) -> None:
         """Waits for the result, because whoever reads these partitions next starts from it, also after a seek backwards."""
-        offsets_of = self.partitions.processed if _has_raised() else self.partitions.stored
+        offsets_of = self.partitions.processed if self._interruptions.any_since(self._served) else self.partitions.stored
         if self._config.values["enable.auto.commit"] and not self.is_lost and absolute(positions := offsets_of(keys)):
             error = None
             try:
@@ -304,7 +306,7 @@ class Session:
 
         link.topic_lookup = None
         # This is decided first, because the exception of a callback says nothing about the messages.
-        if not _has_raised():
+        if not self._interruptions.any_since(self._served):
             link.native.finish_messages()
         handle_events()
         try:
@@ -327,11 +329,6 @@ class Session:
         self._has_joined, self._owned, self.partitions.assigned = False, set(), {}
         if raised:
             raise raised[0]
-
-
-def _has_raised() -> bool:
-    """True in `except`, in `finally` and `__exit__` during an exception, and in an `atexit` handler after a crash."""
-    return sys.exception() is not None or hasattr(sys, "last_exc")
 
 
 def _repeat(method: weakref.WeakMethod[Callable[[], None]], seconds: float, stopped: _threads.Flag) -> None:
