@@ -81,3 +81,25 @@ def test_recovery(test, age_ms):
         equal(client.offset_for("jobs", 0, -1), (0, count), "log end")
         # The newest of the recent producers wrote five minutes ago, so all that fit may still retry.
         equal(client.produce(*jobs[0], first_batch(client)), (NOT_ENOUGH_REPLICAS, -1) if age_ms < 3_600_000 else (0, count), "a new producer")
+
+
+def test_a_retry_is_refused_across_restarts_after_its_entry_was_dropped(test):
+    with Server(test, 24) as server:
+        client = server.wire()
+        jobs, orders, producer = create(client, "jobs", 100), create(client, "orders"), client.new_producer()
+        payment = frames.batch([b"pay"], now_ms() - 3_600_000, (*producer, 0))
+        equal(client.produce(*orders[0], payment), (0, 0), "the batch with an old timestamp")
+
+        def flood():
+            topics = each_partition(["jobs"], len(jobs), records=first_batch(client))
+            return any(it["error"] for it in partitions_of(client.call("Produce", transactional_id=None, acks=1, timeout_ms=120_000, topics=topics)))
+        next(filter(None, (flood() for _ in range(3000))))
+        for offset in (1, 2, 3):
+            server.stop()
+            server.start()
+            client = server.wire()
+            if offset == 1:
+                flood()
+            equal(client.produce(*orders[0], payment)[0], NOT_ENOUGH_REPLICAS, "the retry")
+            equal(client.produce(*orders[0], build([b"plain"])), (0, offset), "a batch that makes the next snapshot differ")
+        test.prove("the retry is not stored again, although no snapshot has its producer any more")

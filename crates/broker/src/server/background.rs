@@ -31,6 +31,7 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
     let mut tasks = vec![
         failure.watch("the connection reaper", reap(Arc::clone(broker))),
         failure.watch("memory reclamation", reclaim(Arc::clone(broker))),
+        failure.watch("memory reclamation", super::forgotten_producers::keep(Arc::clone(broker))),
         failure.watch("the socket monitor", socket_queues::run(Arc::clone(broker))),
         failure.watch("memory trimming", trim(Arc::clone(broker))),
         failure.watch("the metrics timer", rotate_metric_windows(Arc::clone(broker))),

@@ -27,6 +27,7 @@ mod directory_failure;
 mod durability;
 mod error;
 mod fetchers;
+mod forgotten_producers;
 mod full_directory;
 mod hung_directories;
 mod ineffective;
@@ -191,6 +192,7 @@ impl Server {
         // Update the reserved disk space before closing the logs, because the disk may have filled up since log maintenance
         // last ran.
         broker.replicas.logs.maintain_reserves();
+        forgotten_producers::store(broker);
         let metadata_closed = {
             let _reserve = broker.metadata.log.log_dir().use_reserve();
             broker.metadata.log.close(now_ms(), true)

@@ -419,6 +419,7 @@ impl Assembled {
     fn apply_metadata(self) -> Result<Applied, ServerError> {
         let Self { idle, image } = self;
         let broker = &idle.broker;
+        super::forgotten_producers::restore(broker);
         progress::begin("applying the metadata");
         broker.follow(&MetadataImage::empty(), &image);
         // Check the config provider references again: they have just been resolved anew, perhaps long after their first

@@ -22,15 +22,22 @@ impl Forgotten {
 
     /// Adds an entry whose producer last wrote at or before `written_ms`.
     pub(super) fn add(&mut self, producer_id: i64, entry: &ProducerEntry, written_ms: i64, now_ms: i64) {
+        if let Some(timestamp) = entry.batches().iter().map(|batch| batch.timestamp).max() {
+            self.widen([producer_id, timestamp, written_ms.saturating_add(RETRY_MS)], now_ms);
+        }
+    }
+
+    pub(super) fn widen(&mut self, [producer_id, timestamp, until_ms]: [i64; 3], now_ms: i64) {
         self.expire(now_ms);
-        let until_ms = written_ms.saturating_add(RETRY_MS);
-        if let Some(timestamp) = entry.batches().iter().map(|batch| batch.timestamp).max()
-            && until_ms > now_ms
-        {
+        if until_ms > now_ms {
             self.max_producer_id = self.max_producer_id.max(producer_id);
             self.max_timestamp = self.max_timestamp.max(timestamp);
-            self.until_ms = self.until_ms.max(until_ms);
+            self.until_ms = self.until_ms.max(until_ms.min(now_ms.saturating_add(RETRY_MS)));
         }
+    }
+
+    pub(super) fn bounds(&self, now_ms: i64) -> Option<[i64; 3]> {
+        (now_ms < self.until_ms).then_some([self.max_producer_id, self.max_timestamp, self.until_ms])
     }
 
     pub(super) fn expire(&mut self, now_ms: i64) {

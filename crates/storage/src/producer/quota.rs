@@ -4,6 +4,7 @@
 //! never held across I/O, and only the locks of the budget and of the table's shards are taken inside it.
 //!
 //! - A client's new producer evicts only entries whose producers can no longer retry. Otherwise it is refused.
+//! - The last sixteenth of the memory is not for new producer ids, so that the others can still reach further partitions.
 //! - What cannot be refused evicts the longest idle entry. The possible retries of that producer are then refused ([`Forgotten`]).
 //! - An entry with an open transaction is never evicted.
 //! - Recovery keeps the entries with the newest record timestamps.
@@ -45,6 +46,8 @@ struct Inner {
     forgotten: Forgotten,
     /// When recovery last restored an entry. A restored entry has only its client's timestamp, which may be far in the past.
     recovered_ms: i64,
+    /// The highest producer id that has had an entry. Ids are issued in ascending order, so a higher one is a new producer's.
+    newest_id: i64,
 }
 
 impl Inner {
@@ -65,6 +68,11 @@ impl Inner {
         self.evictions += 1;
         self.last_evicted_idle_ms = Some(idle_ms);
         true
+    }
+
+    fn is_full_for_new_ids(&self) -> bool {
+        let capacity = self.charge.limit_bytes() / ProducerIdQuota::ENTRY_BYTES;
+        self.len as u64 >= capacity - capacity / 16
     }
 
     fn release_unused(&mut self) {
@@ -99,6 +107,7 @@ impl ProducerIdQuota {
             last_evicted_idle_ms: None,
             forgotten: Forgotten::NONE,
             recovered_ms: i64::MIN,
+            newest_id: -1,
         };
         Arc::new(Self {
             limit,
@@ -150,6 +159,17 @@ impl ProducerIdQuota {
         self.lock().last_evicted_idle_ms
     }
 
+    /// The bounds of the entries that were dropped while their producers could still retry, if there are any. Snapshots lack
+    /// those entries, so the next process needs this for [`Self::restore_forgotten`].
+    pub fn forgotten(&self, now_ms: i64) -> Option<[i64; 3]> {
+        self.lock().forgotten.bounds(now_ms)
+    }
+
+    /// Goes on refusing the retries that an earlier process would have refused.
+    pub fn restore_forgotten(&self, bounds: [i64; 3], now_ms: i64) {
+        self.lock().forgotten.widen(bounds, now_ms);
+    }
+
     /// Evicts entries idle for at least `min_idle_ms` until `bytes` are released, and returns the bytes released. Safe
     /// in a pressure callback of the pool: it stops early if this quota is asking for memory itself.
     pub fn reclaim(&self, bytes: u64, min_idle_ms: i64, now_ms: i64) -> u64 {
@@ -177,7 +197,9 @@ impl ProducerIdQuota {
         while inner.len >= self.limit && inner.remove_victim(&self.table, expiration_ms, now_ms).is_some() {}
         inner.release_unused();
         let min_idle_ms = RETRY_MS.min(expiration_ms);
-        while !self.cover(&mut inner, CONCURRENT_ENTRIES) && inner.evict(&self.table, min_idle_ms, now_ms) {}
+        while (inner.is_full_for_new_ids() || !self.cover(&mut inner, CONCURRENT_ENTRIES))
+            && inner.evict(&self.table, min_idle_ms, now_ms)
+        {}
     }
 
     /// Evicts producer entries to get under `max.producer.ids` after an append that could not be refused.
@@ -205,7 +227,8 @@ impl ProducerIdQuota {
             return Err(Some(self.limit));
         }
         let is_admitted = if is_from_client {
-            !inner.forgotten.may_include(header) && self.cover(&mut inner, 1)
+            let must_wait = header.producer_id > inner.newest_id && inner.is_full_for_new_ids();
+            !must_wait && !inner.forgotten.may_include(header) && self.cover(&mut inner, 1)
         } else {
             !header.is_transactional() || self.table.has_victim() || self.cover(&mut inner, 1)
         };
@@ -235,6 +258,7 @@ impl ProducerIdQuota {
         }
         self.table.insert(key, seen, entry);
         inner.len += 1;
+        inner.newest_id = inner.newest_id.max(key.1);
         // An entry from log recovery is inserted before any is evicted, because it may itself be the oldest.
         while is_recovered
             && (inner.len > self.limit || !self.cover(&mut inner, 0))

@@ -34,16 +34,24 @@ fn concurrent_floods_evict_no_producer_that_may_retry() {
         }
     });
     let quota = &manager.shared().producer_ids;
-    assert!((300..304).contains(&quota.used()) && quota.evictions() == 0, "{quota:?}");
+    assert!((282..304).contains(&quota.used()) && quota.evictions() == 0, "{quota:?}");
     assert!(produce(&steady, 1, 0, NOW).unwrap().duplicate && open.append(&steady).unwrap().duplicate);
     assert!(!produce(&steady, 1, 1, NOW).unwrap().duplicate, "an existing producer goes on");
 
-    for id in 1000..1299 {
+    for id in 1000..1281 {
         produce(&steady, id, 0, NOW + 2 * RETRY_MS).unwrap();
     }
-    assert!(lacks_memory(&produce(&steady, 1299, 0, NOW + 2 * RETRY_MS)));
+    assert!(lacks_memory(&produce(&steady, 1281, 0, NOW + 2 * RETRY_MS)));
     assert!(open.append(&steady).unwrap().duplicate, "an open transaction stays");
     assert!(!produce(&steady, 1, 2, NOW + 3 * RETRY_MS).unwrap().duplicate, "an evicted producer continues");
+}
+
+#[test]
+fn a_producer_reaches_further_partitions_while_new_ones_are_refused() {
+    let home = Budgeted::new(160, 0);
+    let manager = home.start(NOW).unwrap();
+    assert_eq!((0..200).filter(|id| produce(&log(&manager, 0), *id, 0, NOW).is_ok()).count(), 150);
+    assert_eq!((1..20).filter(|index| produce(&log(&manager, *index), 7, 0, NOW).is_ok()).count(), 10);
 }
 
 #[test]
@@ -71,8 +79,16 @@ fn a_recovered_producer_with_old_timestamps_is_not_stored_twice() {
     let manager = home.start(restart_ms).unwrap();
     let log = log(&manager, 0);
     assert_eq!(manager.shared().producer_ids.reclaim(u64::MAX, RETRY_MS, restart_ms), 0);
-    assert_eq!((100..300).filter(|id| produce(&log, *id, 0, restart_ms).is_ok()).count(), 100);
+    assert_eq!((100..300).filter(|id| produce(&log, *id, 0, restart_ms).is_ok()).count(), 94);
     assert!(lacks_memory(&append(&log)));
+
+    let bounds = manager.shared().producer_ids.forgotten(restart_ms).unwrap();
+    produce(&log, 100, 1, restart_ms).unwrap();
+    manager.close(0, restart_ms).unwrap();
+    drop((log, manager));
+    let manager = home.start(restart_ms).unwrap();
+    manager.shared().producer_ids.restore_forgotten(bounds, restart_ms);
+    assert!(lacks_memory(&append(&crate::budgeted::log(&manager, 0))), "after another restart");
 }
 
 #[test]
