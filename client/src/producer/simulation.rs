@@ -18,7 +18,7 @@ use super::accumulator::{Accumulator, Blocked, Request};
 use super::config::Settings;
 use super::delivery::Ack;
 use super::memory::Memory;
-use super::queue::{Attempt, Identity, Queue, Response};
+use super::queue::{Attempt, Identity, Response};
 use super::topics::Partition;
 use super::{Delivery, ProducerConfig, ProducerRecord};
 use crate::{ClientConfig, Codec, Error, ErrorCode};
