@@ -34,7 +34,11 @@ def sources(steps: set[str], entries: dict[str, Entry]) -> str:
         subjects.setdefault(f"A {build['kind']} build of {build['version']} on {entries[name]['machine']}", []).append(STEPS[name].subject)
     if len(subjects) == 1:
         return f"{next(iter(subjects))} gave all these figures."
-    return "\n".join(f"- {source} gave the figures for: {'; '.join(dict.fromkeys(own))}." for source, own in subjects.items())
+    # The longest list is left out, except for the subjects that another list has too.
+    main = max(subjects, key=lambda it: len(subjects[it]))
+    shared = [it for it in dict.fromkeys(subjects.pop(main)) if any(it in own for own in subjects.values())]
+    lines = [f"- {source} gave the figures for: {'; '.join(dict.fromkeys(own))}." for source, own in subjects.items()]
+    return "\n".join([*lines, f"- {main} gave all other figures" + (f", and some of those for: {'; '.join(shared)}." if shared else ".")])
 
 
 def generate(page: str, entries: dict[str, Entry]) -> str:

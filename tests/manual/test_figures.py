@@ -63,6 +63,13 @@ def test_a_figure_of_another_release_is_shown_with_its_version(name):
     assert re.search(rf"build of 9\.8\.7 on .* for: {re.escape(steps.STEPS[name].subject)}\.\n", sources)
 
 
+def test_a_subject_with_figures_of_two_builds_is_named_with_both():
+    entries = store.load(ROOT)
+    entries["replication"]["build"]["version"] = "9.8.7"
+    lines = pages.sources({"end-to-end", "run", "replication"}, entries).splitlines()
+    assert [it.endswith(f"for: {steps.STEPS['run'].subject}.") for it in lines] == [True, True]
+
+
 def test_the_demo_quotes_the_stored_figures_of_kafka():
     source, figures = (ROOT / "weir/src/demo/report.rs").read_text("utf-8"), ENTRIES["attack-tuned"]["figures"]
     quoted = re.search(r'const KAFKA: [^=]*= \[[^]]*"peak ([\d,]+) MiB",\s*"(\d+) of 80 acknowledged"', source)
