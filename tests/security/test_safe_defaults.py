@@ -62,6 +62,7 @@ def test_a_file_keeps_loopback_and_stays_out_of_tmp(test):
     check("127.0.0.1" not in takeover(test, file.name, env={"WEIR_DEPLOYMENT": "image"}, **own)[1], "an image listens on loopback")
     (test.scratch / "tmp/kafka-logs").rename(test.scratch / "weir-data")
     equal(takeover(test, file.name, **own)[0]["node"]["node_id"], 1, "the node in ./weir-data")
+    equal(takeover(test, file.name, env={"WEIR_DEPLOYMENT": "image"}, **own)[0]["node"]["node_id"], 1, "the node in an image's volume")
     (test.scratch / "elsewhere").mkdir()
     equal(takeover(test, f"../{file.name}", cwd=test.scratch / "elsewhere", binary=own["binary"],
                    prefix=[it.replace("bind tmp", "bind ../tmp") for it in own["prefix"]])[0]["node"]["node_id"], 1, "the node, from another directory")

@@ -41,7 +41,7 @@ enum Action {
     /// Create a user or change a password, which is read from a prompt or from standard input by default
     #[command(visible_alias = "alter")]
     Create(Create),
-    /// Delete a user's credentials; open connections stay until they re-authenticate
+    /// Delete a user's credentials; weir's brokers close the connections that used them
     Delete {
         /// The user
         name: String,

@@ -1,7 +1,6 @@
 //! Keeps the address and the directory of a server without a file when a file does not set them.
 //!
-//! Kafka's defaults are all interfaces and a directory in `/tmp`. They still apply in the images, which have a network and a
-//! `/tmp` of their own.
+//! Kafka's defaults are all interfaces and a directory in `/tmp`. An image has a network of its own, so it keeps the first.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -42,6 +41,10 @@ pub(super) fn own_log_dir() -> String {
 pub(super) fn add(properties: &mut PropertySet, file: &Path) -> Result<Vec<Note>, String> {
     let mut notes = Vec::new();
     if matches!(std::env::var("WEIR_DEPLOYMENT").as_deref(), Ok("image" | "chart" | "strimzi")) {
+        // The working directory is the image's volume. Kafka's directory exists only if it is mounted, or has been in use.
+        if written_as(properties, keys::LOG_DIRS.name).is_none() && !Path::new(kafkas_log_dir()).exists() {
+            properties.insert(keys::LOG_DIRS.name, &own_log_dir(), Origin::Embedded);
+        }
         return Ok(notes);
     }
     let mut note = |level, name: &str, text| notes.push(Note { level, property: name.to_owned(), text });
