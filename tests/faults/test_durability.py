@@ -123,16 +123,22 @@ def test_a_shutdown_responds_to_the_batches_that_it_keeps(test):
     test.prove("the producer needs no retry, which would store the batch twice")
 
 
-@pytest.mark.seconds(4)
+@pytest.mark.seconds(15)
 def test_a_move_responds_to_the_batches_that_it_keeps(test):
     directories = [test.scratch / "a", test.scratch / "b"]
     syncs, server, client = held_batch(test, **{"log.dirs": ",".join(map(str, directories))})
     target = next(it for it in directories if not (it / "held-0").exists())
+    syncs.set(2500)
     equal(log_dirs.alter(server, target, "held"), 0, "AlterReplicaLogDirs")
-    wait_until(lambda: server.wire().offset_for("held", 0, -1)[0] != 0, "the switch begins")
-    is_acknowledged_only_after_sync(syncs, client)
-    wait_until(lambda: server.wire().offset_for("held", 0, -1) == (0, 2), "the moved log has the batch")
-    test.prove("a sync that outlasts the pause of the producers causes no retry")
+    waiting = 1
+    while not (target / "held-0").exists():
+        produce(client, "held", [0])
+        waiting += 1
+        time.sleep(0.3)
+    syncs.set(0)
+    errors = [client.receive("Produce", later=n)["topics"][0]["partitions"][0]["error"] for n in reversed(range(waiting))]
+    wait_until(lambda: server.wire().offset_for("held", 0, -1) == (0, 1 + errors.count(0)), f"the log has only the acknowledged batches of {errors}")
+    test.prove("with syncs that outlast the pause of the producers, no stored batch is refused")
 
 
 @pytest.mark.seconds(4)

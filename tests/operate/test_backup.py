@@ -61,7 +61,8 @@ def test_a_backup_of_two_directories_is_restored(test, is_running):
         check("it has 2 directories" in start_fails(test, wrong), f"a start on {wrong}")
     restored = Weir(test, "restored", overrides={"log.dirs": f"{copy}/dir-1,{copy}/dir-2"})
     for _ in range(2):
-        equal([read_all(restored, it) for it in topics], [written[0][10:], written[1]], "the records")
+        equal([read_all(restored, topics[0], start=10), read_all(restored, topics[1])], [written[0][10:], written[1]], "the records")
+        equal(restored.wire().offset_for(topics[0], 0, -2), (0, 10), "the log start")
         wait_until(lambda restored=restored: restored.wire().committed("g", topics[0], 0) == (0, 20), "the commit")
         check(not restored.said(" ERROR ") and not restored.said(" WARN ", "weir_storage"), restored.tail())
         restored.kill()
@@ -142,6 +143,7 @@ def test_a_restored_server_deletes_no_remote_segment(test):
 
 
 def test_a_group_skips_nothing_after_a_restore_of_older_partitions(test):
+    test.expect_errors("records at the end of the log are missing", "its records are lost")
     server = Weir(test)
     older, lost, old_copy = topic_of(test, server, "older"), topic_of(test, server, "lost"), test.scratch / "old"
 

@@ -129,9 +129,15 @@ pub(super) async fn flush_logs(broker: Arc<Broker>) {
 /// startup would check an ever longer tail of each log.
 fn flush(broker: &Broker, set: &LogSet, is_first: bool) {
     let logs = &broker.replicas.logs;
-    let flushed = logs.flush_due(now_ms(), &|log| set.contains(log));
-    // The log manager logs a failed flush or checkpoint, and log maintenance tries again later.
-    if is_first && flushed > 0 && logs.checkpoint_in(&set.dir).is_ok() {
+    logs.flush_due(now_ms(), &|log| set.contains(log));
+    if !is_first || set.dir.is_hung() {
+        return;
+    }
+    // A log whose high watermark waits for the disk is not due, because its sync has already begun.
+    let recovered = logs.logs().into_iter().filter(|log| set.contains(log) && log.recovered_end() > Some(0));
+    let flushed = recovered.filter(|log| log.flush(now_ms()).is_ok()).count();
+    // The log manager logs a failed checkpoint, and log maintenance tries again later.
+    if flushed > 0 && logs.checkpoint_in(&set.dir).is_ok() {
         tracing::info!(logs = flushed, dir = %set.dir.path().display(), "flushed the recovered logs");
     }
 }
