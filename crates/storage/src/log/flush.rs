@@ -80,10 +80,9 @@ impl Log {
         }
         self.unsynced.clear_flush_request();
         let place = self.place(writer.active.base_offset);
-        // The latest index entries may stay in memory, because recovery does without them.
-        let trimmed = writer.active.offset_index.0.trim(place);
-        trimmed
-            .and_then(|()| writer.active.time_index.0.trim(place))
+        writer
+            .active
+            .prepare_indexes(place)
             .map_err(|error| self.io_error("index", place.base_offset, error))?;
         self.checkpoint_epochs(writer, self.log_end_offset().get())?;
         if writer.active.size_bytes().saturating_sub(self.last_snapshot_position(writer))

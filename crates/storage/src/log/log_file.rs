@@ -135,12 +135,13 @@ impl Log {
             SegmentFile::OffsetAndTimeIndex => {
                 // Recovery can do without the last entries of the active segment's indexes, but it would trust
                 // removed ones that came back. A sealed segment's indexes are final, so they must be synced.
-                if !is_active
-                    || segment.offset_index.0.was_shortened()
-                    || segment.time_index.0.was_shortened()
-                {
-                    segment.offset_index.0.sync(place)?;
-                    segment.time_index.0.sync(place)?;
+                let (offsets, times) = (&segment.offset_index.0, &segment.time_index.0);
+                if !is_active {
+                    offsets.sync(place)?;
+                    times.sync(place)?;
+                } else if offsets.was_shortened() || times.was_shortened() {
+                    offsets.sync_written(place)?;
+                    times.sync_written(place)?;
                 }
             }
             SegmentFile::TransactionIndex => {

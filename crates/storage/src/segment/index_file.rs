@@ -184,6 +184,11 @@ impl<const N: usize> IndexFile<N> {
         self.state.try_lock()?.tail.last().copied()
     }
 
+    /// The last entry that is in the file, if it is known.
+    pub(crate) fn last_written(&self) -> Option<[u8; N]> {
+        self.state.lock().last
+    }
+
     /// Adds an index entry in memory. Once [`TAIL_ENTRIES`] are buffered, they are written to the file.
     pub(crate) fn append(&self, place: Place<'_>, entry: [u8; N]) -> io::Result<()> {
         let mut state = no_wait::lock(&self.state)?;
@@ -195,7 +200,7 @@ impl<const N: usize> IndexFile<N> {
     /// Writes the index entries that are buffered in memory to the file.
     pub(crate) fn flush_tail(&self, place: Place<'_>) -> io::Result<()> {
         let mut state = self.state.lock();
-        self.write_tail_if_needed(place, &mut state)?;
+        self.write_tail(place, &mut state)?;
         // Free the buffer of unwritten entries, because the memory charged for a sealed segment does not cover it.
         state.tail = Vec::new();
         Ok(())
@@ -203,24 +208,33 @@ impl<const N: usize> IndexFile<N> {
 
     /// Removes from the file the entries that were truncated in memory.
     pub(crate) fn trim(&self, place: Place<'_>) -> io::Result<()> {
-        let mut state = self.state.lock();
-        if state.needs_trim { self.write_tail(place, &mut state) } else { Ok(()) }
+        self.trim_file(place, &mut self.state.lock())
     }
 
-    fn write_tail(&self, place: Place<'_>, state: &mut State<N>) -> io::Result<()> {
-        let handle = self.handle(place, Access::Write)?;
-        let disk = place.handles.disk();
-        let position = u64::from(state.in_file) * N as u64;
+    fn trim_file(&self, place: Place<'_>, state: &mut State<N>) -> io::Result<()> {
         if state.needs_trim {
+            let (handle, length) = (self.handle(place, Access::Write)?, u64::from(state.in_file) * N as u64);
             // Truncating a file to its current length still costs a write.
-            if handle.file().metadata()?.len() != position {
-                disk.set_length(handle.file(), handle.path(), position)?;
+            if handle.file().metadata()?.len() != length {
+                place.handles.disk().set_length(handle.file(), handle.path(), length)?;
                 (state.unsynced, state.was_shortened) = (true, true);
             }
             state.needs_trim = false;
         }
+        Ok(())
+    }
+
+    fn write_tail(&self, place: Place<'_>, state: &mut State<N>) -> io::Result<()> {
+        self.trim_file(place, state)?;
         if !state.tail.is_empty() {
-            disk.write_all_at(handle.file(), handle.path(), state.tail.as_flattened(), position)?;
+            let (handle, position) =
+                (self.handle(place, Access::Write)?, u64::from(state.in_file) * N as u64);
+            place.handles.disk().write_all_at(
+                handle.file(),
+                handle.path(),
+                state.tail.as_flattened(),
+                position,
+            )?;
             state.in_file += state.tail.len() as u32;
             state.last = state.tail.last().copied();
             state.tail.clear();
@@ -232,8 +246,15 @@ impl<const N: usize> IndexFile<N> {
     /// Writes the buffered index entries and syncs the file.
     #[track_caller]
     pub(crate) fn sync(&self, place: Place<'_>) -> io::Result<()> {
+        self.write_tail(place, &mut self.state.lock())?;
+        self.sync_written(place)
+    }
+
+    /// Syncs the file without the buffered entries, which needs no free space.
+    #[track_caller]
+    pub(crate) fn sync_written(&self, place: Place<'_>) -> io::Result<()> {
         let mut state = self.state.lock();
-        self.write_tail_if_needed(place, &mut state)?;
+        self.trim_file(place, &mut state)?;
         if !state.unsynced {
             return Ok(());
         }
@@ -263,10 +284,6 @@ impl<const N: usize> IndexFile<N> {
         } else {
             Ok(())
         }
-    }
-
-    fn write_tail_if_needed(&self, place: Place<'_>, state: &mut State<N>) -> io::Result<()> {
-        if state.tail.is_empty() && !state.needs_trim { Ok(()) } else { self.write_tail(place, state) }
     }
 
     /// Keeps the first `entries` entries. On failure the other entries are still removed from memory, and the next

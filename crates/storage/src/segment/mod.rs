@@ -361,6 +361,21 @@ impl Segment {
         Ok(())
     }
 
+    /// Prepares the active segment's indexes for a sync of its records. Their latest entries stay in memory, unless recovery
+    /// would have a long walk without them.
+    pub(crate) fn prepare_indexes(&self, place: Place<'_>) -> io::Result<()> {
+        let (offsets, times) = (&self.offset_index.0, &self.time_index.0);
+        offsets.trim(place)?;
+        times.trim(place)?;
+        let indexed =
+            offsets.last_written().map_or(0, |it| OffsetPosition::decode(&it, self.base_offset).position);
+        if self.size_bytes().saturating_sub(indexed.into()) > LONGEST_WALK_BYTES / 2 {
+            // The entries are hints, so a full disk must not fail the sync. They stay in memory then.
+            offsets.flush_tail(place).and_then(|()| times.flush_tail(place)).ok();
+        }
+        Ok(())
+    }
+
     /// Closes all files permanently and prevents index rebuilds. The files are about to be removed or the directory
     /// renamed, and another log may reuse the paths while this segment is still referenced.
     pub(crate) fn end(&self) {
