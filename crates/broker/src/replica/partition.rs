@@ -251,6 +251,10 @@ impl Partition {
         let appended = write(&AppendOptions { leader_epoch: leadership.epoch, origin, now_ms })?;
         // Check the leadership again, because the log directory may have been declared failed while the write hung.
         self.check_leader(leadership.epoch).map_err(deposed)?;
+        if self.disk.dir().is_timed_out() {
+            // The write has returned before the directory's probe, and its batch needs a sync.
+            self.disk.dir().set_timed_out(false);
+        }
         let is_visible = self.replicate(appended.last_offset + 1);
         drop(held);
         if is_visible {
