@@ -82,9 +82,9 @@ class Rounds:
     def commit_once(self, group):
         """The load never replaces this commit, so every compaction has to keep it."""
         wire = Wire(self.broker.bootstrap)
-        wait_until(lambda: wire.find_coordinator(group) == 0 and wire.commit(group, *load.PROBE, 1) == 0, f"a commit of {group}")
+        wait_until(lambda: wire.find_coordinator(group) == 0 and wire.commit(group, *load.PROBE, 0) == 0, f"a commit of {group}")
         wire.close()
-        self.ledger.commits[(group, *load.PROBE)] = 1
+        self.ledger.commits[(group, *load.PROBE)] = 0
 
     def check_under_load(self):
         """Producers stop after a while. Otherwise a slow check leaves more records to the next one, which is slower still."""

@@ -10,6 +10,7 @@ import pytest
 
 from tier.partition import health
 from weirtest import batches, frames, log_dirs
+from weirtest.brokers import NO_SYNCS
 from weirtest.budgeted import Server, create
 from weirtest.cluster import WEIR, Cluster
 from weirtest.kit import check, equal, wait_until
@@ -210,7 +211,7 @@ def test_a_member_returns_whatever_other_groups_hold(test, limit):
 def test_the_state_topic_is_synced_before_it_is_pruned(test):
     hold, held = test.scratch / "hold", test.scratch / "held"
     prefix = preloaded(test, SLOW_DISK.replace("t-0", f"{STATE_TOPIC}-0"), HOLD=hold, HELD=held)
-    with Server(test, 64, ONE_STATE_PARTITION | {"share.coordinator.state.topic.prune.interval.ms": 50}, prefix=prefix) as server:
+    with Server(test, 64, ONE_STATE_PARTITION | NO_SYNCS | {"share.coordinator.state.topic.prune.interval.ms": 50}, prefix=prefix) as server:
         client, topic = prepare(server)
         hold.touch()
         # Reading the state writes a snapshot, which replaces the first one.
