@@ -209,8 +209,10 @@ def test_the_client_verifies_the_host_name(test):
     authority, own = listeners.authority, test.scratch / "self-signed.pem"
     run("openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-keyout", own, "-out", own, "-subj", "/CN=x", "-addext", "subjectAltName=IP:127.0.0.1")
     pinned = {"ssl.keystore.location": own, "ssl.truststore.location": own}
-    start(test, listeners, WRONG=authority.issue("wrong", subject="/CN=localhost", names="DNS:kafka.example").properties(),
-          COMMON=authority.issue("localhost", names="IP:127.0.0.1").properties(), PINNED=REQUIRED | pinned)
+    server = start(test, listeners, WRONG=authority.issue("wrong", subject="/CN=localhost", names="DNS:kafka.example").properties(),
+                   COMMON=authority.issue("localhost", names="IP:127.0.0.1").properties(), PINNED=REQUIRED | pinned)
+    warnings = [line for line in server.log.read_text().splitlines() if "not for the advertised host" in line]
+    check(len(warnings) == 1 and all(it in warnings[0] for it in ("WRONG", "kafka.example", "127.0.0.1")), warnings)
     wrong, common = (client_file(test, listeners.addresses[name].replace("127.0.0.1", "localhost"), authority.properties())
                      for name in ("WRONG", "COMMON"))
     fails(["not valid for the host name", "kafka.example"], "topic", "--list", "--command-config", wrong)

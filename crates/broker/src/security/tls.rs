@@ -128,7 +128,16 @@ fn warnings_of(
     let untrusted = peer.and_then(|peer| peer.try_handshake(tls).err());
     let untrusted = untrusted
         .map(|error| format!("brokers with these TLS settings cannot connect to each other: {error}"));
-    let warnings = tls.warnings().iter().map(ToString::to_string).chain(ignored).chain(untrusted);
+    let advertised =
+        config.listeners().advertised.iter().find(|it| it.name == listener.name && !it.is_wildcard());
+    let unnamed = advertised.and_then(|Listener { host, .. }| {
+        let names = tls.names_instead_of(host)?;
+        Some(format!(
+            "the certificate is valid for {names:?}, but not for the advertised host {host:?}; clients that verify host names refuse it"
+        ))
+    });
+    let warnings =
+        tls.warnings().iter().map(ToString::to_string).chain(ignored).chain(untrusted).chain(unnamed);
     warnings.map(|text| about(listener, text)).collect()
 }
 

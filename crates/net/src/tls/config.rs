@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use rustls::client::{Resumption, UnbufferedClientConnection};
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::{ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -17,10 +17,12 @@ use rustls::{ClientConfig, ServerConfig, SupportedCipherSuite, SupportedProtocol
 use weir_budget::{Budget, Holder};
 
 use super::certificate::Certificate;
+use super::der::Outline;
 use super::engine::Engine;
 use super::error::{TlsConfigError, TlsError};
 use super::handshake::{self, Unthrottled};
 use super::keys;
+use super::link::Link;
 use super::mapping::Rules;
 use super::session::{Session, TlsMemory};
 use super::settings::TlsSettings;
@@ -53,6 +55,7 @@ pub struct ServerTls {
     /// The trust store; `None` unless the listener requests client certificates.
     trust: Option<Arc<Trust>>,
     certificate: Certificate,
+    encoded_certificate: CertificateDer<'static>,
     warnings: Vec<TlsConfigError>,
     heap_bytes: u64,
 }
@@ -114,6 +117,7 @@ impl ServerTls {
                 builder.with_client_cert_verifier(Arc::new(verifier))
             }
         };
+        let encoded_certificate = key.cert[0].clone();
         let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
         config.ignore_client_order = settings.get("ssl.cipher.suites").is_some();
         config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -133,6 +137,7 @@ impl ServerTls {
             rules,
             trust,
             certificate,
+            encoded_certificate,
             warnings,
         })
     }
@@ -140,6 +145,12 @@ impl ServerTls {
     /// The listener's own certificate.
     pub fn certificate(&self) -> &Certificate {
         &self.certificate
+    }
+
+    /// The names for which the listener's certificate is valid, if `host` is not among them.
+    pub fn names_instead_of(&self, host: &str) -> Option<Vec<String>> {
+        let link = Link::parse(Outline::parse(&self.encoded_certificate)?).ok()?;
+        link.names().check_host(&ServerName::try_from(host).ok()?).err()
     }
 
     /// Returns the problems in the TLS settings that are not errors, but that the operator should know about.
