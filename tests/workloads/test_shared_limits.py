@@ -129,8 +129,8 @@ def test_switches_overlap_and_delay_no_other_topic(test, event):
         wait_until(lambda: server.count("t-*/*.log") == (4 if event == "config" else 0), "the change applies to the moved logs")
     else:
         if event == "crash":
-            test.expect_errors("renaming this copy as stray")
             server.start()
+            equal(server.count("*-stray"), 0, "copies that keep their disk space")
         else:
             server.finish(has_ended)
         client = Wire(server.bootstrap)

@@ -10,6 +10,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 
 use super::claim::{Claim, LogTopics, StartSummary};
+use super::moving::is_copy_of_move;
 use super::summary;
 use super::threads::{on_threads, on_threads_by_dir};
 use super::{LogManager, Unopened};
@@ -253,10 +254,18 @@ impl LogManager {
                     self.retire_unclaimed(dir, &path, &partition, topics, summary)?;
                     foreign.insert(partition);
                 }
-                Claim::Open { .. } if self.is_copy(dir, &partition, topics.home(&partition)) => {
-                    tracing::error!(path = %path.display(), "the partition is assigned to another log directory \
-                         and exists there; renaming this copy as stray");
-                    summary.strays.push(self.rename_stray(&path, &partition)?);
+                Claim::Open { topic_id, .. }
+                    if let Some(home) = self.home_of_copy(dir, &partition, topics.home(&partition)) =>
+                {
+                    if is_copy_of_move(home, dir, &partition, topic_id) {
+                        tracing::warn!(path = %path.display(), "a crash has interrupted the move of a replica; deleting its copy");
+                        summary.deleting += 1;
+                        self.rename_and_queue_delete(dir, &path, &partition, Instant::now())?;
+                    } else {
+                        tracing::error!(path = %path.display(), "the partition is assigned to another log directory \
+                             and exists there; renaming this copy as stray");
+                        summary.strays.push(self.rename_stray(&path, &partition)?);
+                    }
                 }
                 Claim::Stray => self.retire_unclaimed(dir, &path, &partition, topics, summary)?,
                 Claim::Delete => {

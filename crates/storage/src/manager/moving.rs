@@ -2,10 +2,10 @@
 //!
 //! The copy grows inside a `-delete` directory, which a startup of weir or Kafka removes. It gets the partition's name only
 //! when it is exact and synced, and the original loses that name afterwards. A crash thus leaves the original, the copy, or
-//! two equal logs, of which startup opens the one that the metadata names. Until the metadata names the target, a file in
-//! the source does, so that the log is not recreated empty while the target is missing.
+//! two equal logs, of which startup deletes the copy. Until the metadata names the target, a file in the source does, so that
+//! the log is not recreated empty while the target is missing.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -21,6 +21,7 @@ use crate::error::{IoContext, StorageError};
 use crate::log::mirror::Mirror;
 use crate::log::tiered::Tiering;
 use crate::log::{Log, LogOptions};
+use crate::segment::LOG_SUFFIX;
 use crate::topic_partition::TopicPartition;
 
 /// The most bytes of records left for a move's final copy pass, during which the replica is closed.
@@ -73,14 +74,43 @@ impl LogManager {
         if self.is_replicated() && self.partition_dirs().all(|dir| dir.is_online()) {
             return Ok(());
         }
-        let path = move_marker_path(dir, name, topic_id);
-        let target =
-            dir.disk().read_small(&path, 16).context("read", &path)?.and_then(|id| id.try_into().ok());
-        match target.map(Uuid).filter(|id| self.dir_with_id(*id).is_none()) {
+        match move_target(dir, name, topic_id)?.filter(|id| self.dir_with_id(*id).is_none()) {
             Some(directory) => Err(StorageError::HomeOffline { topic_partition: name.clone(), directory }),
             None => Ok(()),
         }
     }
+}
+
+/// Whether the log in `dir` is the copy of a move from `home` that a crash has interrupted, and has no further records.
+pub(super) fn is_copy_of_move(
+    home: &LogDir,
+    dir: &LogDir,
+    name: &TopicPartition,
+    topic_id: Option<Uuid>,
+) -> bool {
+    let (original, copy) = (home.path().join(name.dir_name()), dir.path().join(name.dir_name()));
+    let length = |log: &Path, file: &str| dir.disk().length(&log.join(file)).ok();
+    let mut is_equal = move_target(home, name, topic_id).is_ok_and(|it| it.is_some() && it == dir.id());
+    let listed = dir.disk().visit_entries(&copy, |file, _| {
+        is_equal &= !file.ends_with(LOG_SUFFIX)
+            || length(&copy, &file).is_some_and(|it| Some(it) == length(&original, &file));
+    });
+    listed.is_ok() && is_equal
+}
+
+/// The id of the directory to which the replica has moved from `source`, until that move is confirmed.
+fn move_target(
+    source: &LogDir,
+    name: &TopicPartition,
+    topic_id: Option<Uuid>,
+) -> Result<Option<Uuid>, StorageError> {
+    let path = move_marker_path(source, name, topic_id);
+    Ok(source
+        .disk()
+        .read_small(&path, 16)
+        .context("read", &path)?
+        .and_then(|id| id.try_into().ok())
+        .map(Uuid))
 }
 
 impl PlannedMove {

@@ -74,12 +74,17 @@ impl LogManager {
         }
     }
 
-    /// Whether the directory of partition `name` in `dir` is a surplus copy, because the partition belongs in another log
-    /// directory and exists there.
-    pub(crate) fn is_copy(&self, dir: &LogDir, name: &TopicPartition, home: Option<Uuid>) -> bool {
+    /// The other log directory in which partition `name` belongs and exists, if there is one. Its directory in `dir` is then
+    /// a surplus copy.
+    pub(super) fn home_of_copy(
+        &self,
+        dir: &LogDir,
+        name: &TopicPartition,
+        home: Option<Uuid>,
+    ) -> Option<&Arc<LogDir>> {
         home.filter(|home| dir.id() != Some(*home))
             .and_then(|home| self.dir_with_id(home))
-            .is_some_and(|home| home.path().join(name.dir_name()).is_dir())
+            .filter(|home| home.path().join(name.dir_name()).is_dir())
     }
 
     /// Reports the partitions whose directory was removed externally although the checkpoint shows that they had records. It
