@@ -11,7 +11,7 @@ pub struct AclFilter<'a> {
     resource_type: i8,
     resource_name: Option<&'a str>,
     pattern_type: i8,
-    principal: Option<&'a str>,
+    pub(super) principal: Option<&'a str>,
     host: Option<&'a str>,
     operation: i8,
     permission_type: i8,
@@ -37,7 +37,7 @@ macro_rules! filter_from {
 
 filter_from!(DescribeAclsRequest, DeleteAclsFilter);
 
-impl AclFilter<'_> {
+impl<'a> AclFilter<'a> {
     /// Checks the filter's resource type, pattern type, operation and permission codes.
     ///
     /// # Errors
@@ -53,8 +53,13 @@ impl AclFilter<'_> {
         Ok(())
     }
 
+    /// The resource name that all selected ACLs have, if there is one.
+    pub(super) fn exact_name(&self) -> Option<&'a str> {
+        self.resource_name.filter(|_| self.pattern_type != code::MATCH)
+    }
+
     /// Whether the filter selects `acl`.
-    pub fn matches(&self, acl: &AccessControlEntryRecord) -> bool {
+    pub(super) fn matches(&self, acl: &AccessControlEntryRecord) -> bool {
         let same_code = |wanted: i8, value: i8| wanted == code::ANY || wanted == value;
         let same_text = |wanted: Option<&str>, value: &str| wanted.is_none_or(|wanted| wanted == value);
         let name = acl.resource_name.as_str();

@@ -1,11 +1,12 @@
 //! ACLs by resource pattern and principal, so that a decision reads only those that can apply to it.
 
 use std::net::IpAddr;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use weir_protocol::messages::AccessControlEntryRecord;
 
-use super::{HostPattern, Operation, Resource, WILDCARD, WILDCARD_PRINCIPAL, code};
+use super::{AclFilter, HostPattern, Operation, Resource, WILDCARD, WILDCARD_PRINCIPAL, code};
 
 /// The principal and address that a request comes from.
 #[derive(Clone, Copy, Debug)]
@@ -55,13 +56,14 @@ impl Entry {
 struct Entries(Arc<Vec<Entry>>);
 
 impl Entries {
-    fn of<'a>(&'a self, principal: &'a str) -> impl Iterator<Item = &'a Entry> {
-        let first = self.0.partition_point(|entry| entry.acl.principal.as_str() < principal);
-        self.0[first..].iter().take_while(move |entry| entry.acl.principal == principal)
+    fn of(&self, principal: &str) -> &[Entry] {
+        let rest = &self.0[self.0.partition_point(|entry| entry.acl.principal.as_str() < principal)..];
+        &rest[..rest.iter().take_while(|entry| entry.acl.principal == principal).count()]
     }
 
     fn applying_to<'a>(&'a self, who: Requester<'a>) -> impl Iterator<Item = &'a Entry> {
         self.of(who.principal)
+            .iter()
             .chain(self.of(WILDCARD_PRINCIPAL))
             .filter(move |entry| entry.host.matches(who.host))
     }
@@ -116,20 +118,25 @@ impl AclIndex {
     pub(crate) fn contains(&self, acl: &AccessControlEntryRecord) -> bool {
         let names = self.patterns.get(&(acl.resource_type, acl.pattern_type));
         names.and_then(|names| names.get(acl.resource_name.as_str())).is_some_and(|entries| {
-            entries.of(&acl.principal).any(|Entry { acl: other, .. }| {
+            entries.of(&acl.principal).iter().any(|Entry { acl: other, .. }| {
                 (&other.host, other.operation, other.permission_type)
                     == (&acl.host, acl.operation, acl.permission_type)
             })
         })
     }
 
-    /// All ACLs; those of one resource pattern are adjacent.
-    pub fn iter(&self) -> impl Iterator<Item = &Arc<AccessControlEntryRecord>> {
-        self.patterns
-            .values()
-            .flat_map(ByName::values)
-            .flat_map(|entries| entries.0.iter())
+    /// The ACLs that `filter` selects; those of one resource pattern are adjacent. If the filter has a name or a principal,
+    /// only their ACLs are read.
+    pub fn matching<'a>(
+        &'a self,
+        filter: AclFilter<'a>,
+    ) -> impl Iterator<Item = &'a Arc<AccessControlEntryRecord>> {
+        let name = filter.exact_name().map_or(Bound::Unbounded, Bound::Included);
+        (self.patterns.values())
+            .flat_map(move |names| names.range::<_, str>((name, name)))
+            .flat_map(move |(_, entries)| filter.principal.map_or(&entries.0[..], |it| entries.of(it)))
             .map(|entry| &entry.acl)
+            .filter(move |acl| filter.matches(acl))
     }
 
     /// Decides whether the ACLs allow `who` to perform `operation` on `resource`. Any matching DENY wins, however specific

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::RngSeed;
-use weir_protocol::messages::AccessControlEntryRecord as Acl;
+use weir_protocol::messages::{AccessControlEntryRecord as Acl, DeleteAclsFilter};
 use weir_protocol::wire::Uuid;
 
 use super::*;
@@ -105,6 +105,34 @@ proptest! {
         });
         let some = witnesses.any(|topic| model(&acls, Operation::Write, &topic) == Verdict::Allowed);
         prop_assert_eq!(index.allows_on_some_topic(who, Operation::Write), some);
+    }
+
+    #[test]
+    fn the_index_selects_what_a_filter_matches(
+        mut acls in prop::collection::vec(acl(), 0..200),
+        filters in prop::collection::vec((acl(), 1..=4_i8, any::<[bool; 2]>()), 5),
+    ) {
+        let mut index = AclIndex::default();
+        for (acl, id) in acls.iter_mut().zip(1..) {
+            acl.id = Uuid::from_halves(1, id);
+            index.insert(Arc::new(acl.clone()));
+        }
+        for (like, pattern_type_filter, [has_name, has_principal]) in filters {
+            let request = DeleteAclsFilter {
+                resource_type_filter: code::ANY,
+                resource_name_filter: has_name.then_some(like.resource_name),
+                pattern_type_filter,
+                principal_filter: has_principal.then_some(like.principal),
+                host_filter: None,
+                operation: code::ANY,
+                permission_type: code::ANY,
+                ..Default::default()
+            };
+            let filter = AclFilter::from(&request);
+            let mut selected = Vec::from_iter(index.matching(filter).map(|it| it.id));
+            selected.sort_by_key(|it| it.0);
+            prop_assert_eq!(selected, Vec::from_iter(acls.iter().filter(|it| filter.matches(it)).map(|it| it.id)));
+        }
     }
 
     #[test]

@@ -107,7 +107,7 @@ impl Controller<'_> {
                 results.push(Err(error));
                 continue;
             }
-            let matching = self.image.security().acl_index().iter().filter(|acl| filter.matches(acl));
+            let matching = self.image.security().acl_index().matching(filter);
             let matching: Vec<_> = matching.take(left.saturating_add(1)).cloned().collect();
             ids.extend(matching.iter().map(|acl| acl.id));
             if ids.len() > MAX_RECORDS_PER_USER_OP {

@@ -33,11 +33,11 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         return Ok(Some(request.respond(|w| response.encode(w, version)).await?));
     }
     let index = request.broker.image().security().acl_index().clone();
-    let is_listed = |acl: &&Acl| filter.matches(acl) && (version > 0 || acl.pattern_type == LITERAL);
-    let count = index.iter().filter(is_listed).count();
+    let is_listed = |acl: &&Acl| version > 0 || acl.pattern_type == LITERAL;
+    let count = index.matching(filter).filter(is_listed).count();
     let lease = request.lease_work_unless_small(count * size_of::<Acl>()).await?;
     let mut acls = Vec::with_capacity(count);
-    acls.extend(index.iter().filter(is_listed).cloned());
+    acls.extend(index.matching(filter).filter(is_listed).cloned());
     let encode = move |part, w: &mut dyn Sink| {
         let _held_with_the_list = &lease;
         encode(w, &acls, part, version)

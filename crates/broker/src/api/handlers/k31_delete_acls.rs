@@ -51,7 +51,7 @@ async fn count_matches(request: &Request, asked: &DeleteAclsRequest) -> usize {
     let index = request.broker.image().security().acl_index().clone();
     let mut matches = 0;
     for filter in asked.filters.iter().map(AclFilter::from) {
-        matches += index.iter().filter(|acl| filter.matches(acl)).count();
+        matches += index.matching(filter).count();
         yield_now().await;
     }
     matches
