@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 /// Batches are assumed to stay in the page cache for this long after their append.
 const FRESH_FOR: Duration = Duration::from_millis(200);
-/// The number of recently appended batches whose positions a log remembers.
-const BATCHES: usize = 16;
+/// The number of recently appended batches whose positions a log remembers. [`Batches`] then fills an allocation of 384 bytes.
+const BATCHES: usize = 15;
 
 /// The offsets and the file position of a batch that was recently appended to the active segment.
 #[derive(Debug, Clone, Copy, Default)]

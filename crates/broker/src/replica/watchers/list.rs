@@ -28,7 +28,8 @@ impl<W> WatcherList<W> {
             list.swap_remove(at);
         }
         if list.is_empty() {
-            list.shrink_to(4);
+            // Every written partition has had a watcher, and its charge does not cover this list.
+            list.shrink_to_fit();
             self.any.store(false, Ordering::Relaxed);
         }
     }
