@@ -200,7 +200,7 @@ impl Planned {
                 config.memory_budget_bytes()
             );
         }
-        tracing::debug!("terms of the plan:\n{}", layout.plan);
+        layout.plan.to_string().lines().for_each(|term| tracing::debug!("{term}"));
         if let Some(warning) = memory_limit::check_memory_limit(&layout) {
             tracing::warn!(property = keys::MEMORY_BUDGET_BYTES.name, "{warning}");
         }
