@@ -92,7 +92,8 @@ def test_a_topic_is_described_without_the_figures_that_are_unavailable(test):
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         server.stop()
-        moved = Weir(test, "moved", server.data, {"advertised.listeners": f"PLAINTEXT://127.0.0.1:{closed.getsockname()[1]}"})
+        moved = Weir(test, "moved", server.data, {"advertised.listeners": f"PLAINTEXT://127.0.0.1:{closed.getsockname()[1]}",
+                                                  "authorizer.class.name": ""})
         test.bootstrap = moved.bootstrap
         topic = Command(test, "topic")
         equal(figures(), ([(None, None)] * 2, 1), "the figures and warnings with an unreachable leader")

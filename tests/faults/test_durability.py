@@ -141,6 +141,7 @@ def test_a_move_responds_to_the_batches_that_it_keeps(test):
     test.prove("with syncs that outlast the pause of the producers, no stored batch is refused")
 
 
+@pytest.mark.alone
 @pytest.mark.seconds(4)
 def test_a_slow_sync_delays_no_other_transactions_abort(test):
     syncs = Syncs(test, "/held-0/")

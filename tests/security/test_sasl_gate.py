@@ -47,7 +47,7 @@ def test_no_api_responds_before_authentication(test):
     equal(connection.login()["error"], 0, "a login")
     connection.send_frame(produce)
     connection.read_frame()
-    equal(server.wire().offset_for("t", 0, -1), (0, 1), "records")
+    wait_until(lambda: server.wire().offset_for("t", 0, -1) == (0, 1), "the record is synced")
     check(server.log.read_text().count("failed authentication") < len(requests), "the log is not rate-limited")
     test.prove(f"{len(requests)} requests in each of {len(stages)} stages of a login close the connection without a response")
 

@@ -9,7 +9,7 @@ from typing import Any
 
 from weirtest import frames, log_dirs, measure
 from weirtest.batches import MIB, now_ms
-from weirtest.brokers import Broker
+from weirtest.brokers import NO_SYNCS, Broker
 from weirtest.budgeted import create, produce_to_all
 from weirtest.kit import equal, wait_until
 from weirtest.weir import Weir
@@ -51,7 +51,8 @@ class Disks(Broker):
         self.disks, self.partitions = [machine.dir / "weir" / f"disk{it}" for it in range(disks)], partitions
         super().__init__("weir", machine.dir / "weir", {
             "log.dirs": ",".join(map(str, self.disks)), "log.initial.task.delay.ms": 0, "log.retention.check.interval.ms": 100,
-            "log.cleaner.backoff.ms": 100, "log.segment.delete.delay.ms": 0, "scrub.bytes.per.second": 0, **(properties or {})}, prefix=machine.prefix)
+            "log.cleaner.backoff.ms": 100, "log.segment.delete.delay.ms": 0, "scrub.bytes.per.second": 0, **NO_SYNCS,
+            **(properties or {})}, prefix=machine.prefix)
         self.client, self.end = Wire(self.bootstrap), 0
         self.names = create(self.client, "t", partitions, {"segment.bytes": MIB, "segment.ms": 3_600_000, "retention.ms": -1})
         for hours in range(2 * segments, 0, -2):

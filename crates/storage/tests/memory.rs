@@ -14,7 +14,9 @@ use std::sync::Arc;
 use weir_budget::{Budget, CountingAllocator};
 use weir_storage::disk::{Disk, Op};
 use weir_storage::faults::{EIO, Faults};
-use weir_storage::{CleanerConfig, Isolation, LogConfig, LogManager, Scrubber, StorageError};
+use weir_storage::{
+    CleanerConfig, Isolation, LogConfig, LogManager, ProducerIdQuota, Scrubber, StorageError,
+};
 use weir_testkit::WithoutHarness;
 
 use budgeted::{Budgeted, log, log_with, produce};
@@ -73,13 +75,18 @@ fn producers() {
     let (first, check) = (log(&manager, 0), meter(&home));
     Batch::transactional(1, 0, 0, 0).append(&first).unwrap();
     Batch::marker(0, 0, false, 0).append(&first).unwrap();
-    for id in 1..50_000 {
-        produce(&first, id, 0, NOW + random.i64(0..8)).unwrap();
+    // A wave evicts the one before it, whose producers can no longer retry.
+    let wave_ms = |wave: i64| NOW + wave * 2 * ProducerIdQuota::RETRY_MS;
+    for id in 1..54_000 {
+        produce(&first, id, 0, wave_ms(id / 18_000) + random.i64(0..8)).unwrap();
     }
+    // New producers leave a sixteenth of the memory free.
+    const HELD: usize = 20_000 - 20_000 / 16;
+    assert_eq!(first.producer_count(), HELD);
     first.roll(NOW).unwrap();
     // Expire a random eighth of the producers at a time, which leaves the B-trees sparse.
     for step in -1..8 {
-        manager.tick(NOW + 86_400_000 + step);
+        manager.tick(wave_ms(2) + 86_400_000 + step);
         check(first.producer_count());
     }
     scrub(&manager);
@@ -87,7 +94,7 @@ fn producers() {
     // Start twice: the first startup rebuilds the producers from the log, and the second loads them from a snapshot.
     for _ in 0..2 {
         let manager = home.start(NOW).unwrap();
-        assert_eq!(manager.shared().producer_ids.used(), 20_000);
+        assert_eq!(manager.shared().producer_ids.used(), HELD);
         manager.close(0, NOW).unwrap();
     }
 }
