@@ -18,7 +18,7 @@ class Step(NamedTuple):
     needs: tuple[str, ...] = ()
     # It measures the build of `cargo install`, which has no profile.
     is_plain: bool = False
-    # It measures a further case in which weir is worse. The steps without this flag take two hours together.
+    # It measures a further case in which weir is worse. The steps without this flag take at most three hours together.
     is_extra: bool = False
 
 
@@ -29,6 +29,7 @@ STEPS = {
     "run-tuned": Step(2, "the tuned Kafka", f"run.py --contenders {TUNED_KAFKA} --quick --only producer --pieces 1 --warm-seconds 0"),
     "end-to-end": Step(7, "the broker's speed", "end_to_end.py --check --packaged --warm-up 60 --max-seconds 120"),
     "cargo-install": Step(3, "`cargo install`", "end_to_end.py --check --only tailing --warm-up 60 --max-seconds 60", is_plain=True),
+    "durability": Step(9, "syncs", "durability.py --check --max-seconds 60", is_plain=True),
     "run": Step(12, "the broker's speed", "run.py --gates --quick --warm-seconds 120 --max-seconds 60"),
     "replication": Step(9, "the broker's speed", "replication.py --check --only speed --warm-up 180 --warm-seconds 240 --max-seconds 240"),
     "replay": Step(10, "the incident", "replay.py --without-agent"),
@@ -45,7 +46,6 @@ STEPS = {
     "isolation": Step(9, "slow and restarting followers", "isolation.py --check --only slow-follower --only restart"),
     "frozen-election": Step(4, "frozen disks", "days.py 34 --check --out {scratch}"),
     "frozen-disk": Step(4, "frozen disks", "days.py 18 --check --out {scratch}"),
-    "durability": Step(12, "syncs", "durability.py --check --max-seconds 60", is_plain=True, is_extra=True),
     "first-attach": Step(5, "the agent's first attach", "first_attach.py", is_extra=True),
     "cold-jvm": Step(4, "a consumer whose JVM is not warm", "consumers.py cold", LIBRARIES, is_extra=True),
     "framework-memory": Step(10, "Spring Boot, Connect and Flink", "consumers.py unlimited", LIBRARIES, is_extra=True),
