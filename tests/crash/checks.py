@@ -9,6 +9,7 @@ from crash import load
 from crash.load import BROKER, GROUP, IDEMPOTENT, NO_ANSWER, NO_OFFSET, PARTITIONS, PRODUCERS, SIMPLE_GROUP, TOPIC, TRIMMED
 from weirtest import history
 from weirtest.frames import Client, Failure, Unanswered, values_of
+from weirtest.kit import wait_until
 
 # Records are read again from the beginning in every check up to this many; beyond it, some partitions in each check
 # and all of them in the last.
@@ -140,6 +141,9 @@ class Checker:
         # Acknowledgements first, the ends after them: what is acknowledged lies below the ends.
         taken = [[len(self.ledger.acked[p][at]) for at in range(len(PARTITIONS))] for p in range(len(PRODUCERS))]
         acks = [[self.ledger.acked[p][at][:taken[p][at]] for at in range(len(PARTITIONS))] for p in range(len(PRODUCERS))]
+        # A record with acks=1 is below the end only after its sync.
+        highest = {tp: max(max(it[at], default=-1) for it in acks) for at, tp in enumerate(PARTITIONS)}
+        wait_until(lambda: all(end > highest[tp] for tp, end in client.offsets(PARTITIONS, -1).items()), f"the logs reach {highest}")
         starts, ends = client.offsets(PARTITIONS, -2), client.offsets(PARTITIONS, -1)
         total = sum(ends[tp] - starts[tp] for tp in PARTITIONS)
         plan = {}
