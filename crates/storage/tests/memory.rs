@@ -91,10 +91,10 @@ fn producers() {
     }
     scrub(&manager);
     drop((first, manager));
-    // Start twice: the first startup rebuilds the producers from the log, and the second loads them from a snapshot.
-    for _ in 0..2 {
+    // Start twice: the first startup rebuilds the producers from the log, and the second loads them from the roll's snapshot.
+    for expected in [20_000, HELD] {
         let manager = home.start(NOW).unwrap();
-        assert_eq!(manager.shared().producer_ids.used(), HELD);
+        assert_eq!(manager.shared().producer_ids.used(), expected);
         manager.close(0, NOW).unwrap();
     }
 }
