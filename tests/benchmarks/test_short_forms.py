@@ -49,6 +49,12 @@ def test_every_group_of_the_end_to_end_load_gets_every_record():
 
 
 @pytest.mark.jvm
+@pytest.mark.seconds(20)
+def test_a_backup_and_a_first_record_are_measured():
+    run("one_node.py", "--partitions", "100", "--turns", "1")
+
+
+@pytest.mark.jvm
 @pytest.mark.seconds(30)
 @one_at_a_time
 def test_every_phase_of_the_overload_benchmark_runs():
