@@ -1,7 +1,8 @@
 //! Syncs the partitions whose high watermark waits for the disk.
 //!
 //! An append only asks for a sync. Each log directory has one task, which starts the syncs side by side on blocking threads,
-//! as far as its disk queue admits them. A sync covers all that was appended before it began.
+//! as far as its disk queue admits them. A sync covers all that was appended before it began. Small and large syncs wait in separate
+//! lists that take turns, so that commits and small batches pass a backlog of large ones.
 //!
 //! Syncs that overlap form a round, at whose end their partitions wake their readers and producers. A consumer of many
 //! partitions thus gets one response for the round. A partition that still has unsynced records then queues again.
@@ -10,7 +11,7 @@
 mod tests;
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -24,6 +25,8 @@ use crate::telemetry::Telemetry;
 
 /// How long a finished sync waits for the rest of its round, so that a large sync does not delay the other partitions.
 const ROUND_TIMEOUT: Duration = Duration::from_millis(1);
+/// A sync of more bytes is large.
+const SMALL_BYTES: u32 = 256 << 10;
 /// The capacity that an empty list keeps. Longer lists are part of their partitions' charge.
 const KEPT_CAPACITY: usize = 32;
 
@@ -34,12 +37,16 @@ const FAILED: u8 = 2;
 /// Whether a partition's sync was requested, or has failed. It stays requested until the end of its round, so a partition
 /// is in at most one list of [`Syncs`].
 #[derive(Debug, Default)]
-pub(super) struct SyncState(AtomicU8);
+pub(super) struct SyncState {
+    state: AtomicU8,
+    /// The low bits of the log's size when its last sync began. After a deletion of segments, one sync may count as large.
+    begun_at_bytes: AtomicU32,
+}
 
 impl SyncState {
     /// Every change is a swap, so the end of a round sees the records of each append that found the sync requested.
     fn replace(&self, state: u8) -> u8 {
-        self.0.swap(state, Ordering::AcqRel)
+        self.state.swap(state, Ordering::AcqRel)
     }
 }
 
@@ -47,16 +54,19 @@ impl Partition {
     /// Has the log synced if its high watermark waits for that. It never blocks.
     pub(super) fn request_sync(&self) {
         if self.log().awaits_sync() && self.sync.replace(REQUESTED) != REQUESTED {
-            let syncs = &self.disk.requested_syncs;
-            syncs.waiting.lock().push_back(self.this.clone());
-            syncs.requested.notify_one();
+            let Syncs { small, large, .. } = &*self.disk.requested_syncs;
+            let bytes = (self.log().size_bytes() as u32)
+                .wrapping_sub(self.sync.begun_at_bytes.load(Ordering::Relaxed));
+            let list = if bytes > SMALL_BYTES { large } else { small };
+            list.waiting.lock().push_back(self.this.clone());
+            list.requested.notify_one();
         }
     }
 
     /// Whether the record at `offset` awaits a sync that has failed, or whose directory has timed out. A later sync may still
     /// commit it.
     pub(crate) fn has_failed_to_sync(&self, offset: i64) -> bool {
-        (self.sync.0.load(Ordering::Acquire) == FAILED || self.disk.dir().is_timed_out())
+        (self.sync.state.load(Ordering::Acquire) == FAILED || self.disk.dir().is_timed_out())
             && self.log().acknowledgeable_end() <= offset
     }
 
@@ -79,11 +89,18 @@ struct Round {
     ended: Vec<(Weak<Partition>, bool)>,
 }
 
+/// Partitions whose sync is requested and has not begun.
+#[derive(Debug, Default)]
+struct List {
+    waiting: Mutex<VecDeque<Weak<Partition>>>,
+    requested: Notify,
+}
+
 /// The requested syncs of one log directory.
 #[derive(Debug, Default)]
 pub(super) struct Syncs {
-    waiting: Mutex<VecDeque<Weak<Partition>>>,
-    requested: Notify,
+    small: List,
+    large: List,
     round: Mutex<Round>,
     /// Notified when the first sync of a round ends, and when none runs any more.
     progressed: Notify,
@@ -102,6 +119,7 @@ impl Running {
     }
 
     fn sync(mut self, telemetry: &Telemetry) {
+        self.partition.sync.begun_at_bytes.store(self.partition.log().size_bytes() as u32, Ordering::Relaxed);
         match self.partition.log().flush(now_ms()) {
             Ok(_) => self.is_synced = true,
             Err(StorageError::Closed { .. }) => {}
@@ -124,12 +142,7 @@ impl Drop for Running {
     }
 }
 
-impl Syncs {
-    /// The directory's task. It never returns.
-    pub(super) async fn run(self: Arc<Self>, telemetry: Arc<Telemetry>) {
-        tokio::join!(self.end_rounds(), self.start_syncs(&telemetry));
-    }
-
+impl List {
     async fn start_syncs(&self, telemetry: &Arc<Telemetry>) {
         loop {
             self.requested.notified().await;
@@ -148,6 +161,17 @@ impl Syncs {
             waiting.shrink_to(KEPT_CAPACITY);
             None
         })
+    }
+}
+
+impl Syncs {
+    /// The directory's task. It never returns.
+    pub(super) async fn run(self: Arc<Self>, telemetry: Arc<Telemetry>) {
+        tokio::join!(
+            self.end_rounds(),
+            self.small.start_syncs(&telemetry),
+            self.large.start_syncs(&telemetry)
+        );
     }
 
     async fn end_rounds(&self) {

@@ -102,6 +102,18 @@ async fn one_sync_of_each_partition_covers_all_that_has_arrived() {
 }
 
 #[test]
+fn a_small_sync_does_not_queue_behind_large_ones() {
+    let dir = Directory::new();
+    for value_bytes in [1 << 19, 1 << 19, 100] {
+        let mut batch = BatchBuilder::new(Codec::None);
+        batch.append(0, None, Some(&vec![0; value_bytes]), &[]).unwrap();
+        dir.partition(None, None).append_built(batch.build(), None, -1, 0).unwrap();
+    }
+    let syncs = &dir.disk.requested_syncs;
+    assert_eq!([&syncs.small, &syncs.large].map(|it| it.waiting.lock().len()), [1, 2]);
+}
+
+#[test]
 fn an_explicit_flush_messages_or_a_second_replica_in_sync_requests_no_sync() {
     let dir = Directory::new();
     for (flush_messages, isr) in [(Some(i64::MAX), None), (Some(2), Some(&[1][..])), (None, Some(&[1, 2]))] {
@@ -109,7 +121,7 @@ fn an_explicit_flush_messages_or_a_second_replica_in_sync_requests_no_sync() {
         append(&partition);
         assert_eq!(partition.log().acknowledgeable_end(), 1);
     }
-    assert!(dir.disk.requested_syncs.waiting.lock().is_empty());
+    assert!(dir.disk.requested_syncs.small.waiting.lock().is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
