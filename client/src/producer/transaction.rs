@@ -130,7 +130,8 @@ impl Accumulator {
     /// Fails the producer permanently, and returns the error to give to the application.
     pub(super) fn fail_producer(&mut self, mut cause: Error) -> Error {
         if let Error::Broker {
-            code: ErrorCode::PRODUCER_FENCED | ErrorCode::INVALID_PRODUCER_EPOCH,
+            code:
+                ErrorCode::PRODUCER_FENCED | ErrorCode::INVALID_PRODUCER_EPOCH | ErrorCode::INVALID_TXN_STATE,
             message,
             ..
         } = &mut cause
