@@ -1,6 +1,8 @@
 //! The commands of the `weir` program, one module for each.
 
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, IsTerminal, Write};
+
+use indicatif::{ProgressBar, ProgressStyle};
 
 pub(crate) mod acl;
 mod admin;
@@ -48,6 +50,15 @@ pub(crate) mod topic;
 pub(crate) mod transaction;
 pub(crate) mod user;
 mod user_offline;
+
+/// A bar on standard error, if that is a terminal. It disappears when it is dropped.
+fn progress_bar(length: u64, template: &str) -> ProgressBar {
+    let bar = if io::stderr().is_terminal() { ProgressBar::new(length) } else { ProgressBar::hidden() };
+    if let Ok(style) = ProgressStyle::with_template(template) {
+        bar.set_style(style);
+    }
+    bar
+}
 
 /// Prints warnings, such as notes about properties, on standard error.
 #[cfg(feature = "broker")]

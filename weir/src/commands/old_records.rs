@@ -5,14 +5,13 @@
 //! topic, one of the local segments.
 
 use std::collections::BTreeMap;
-use std::io::{IsTerminal, stderr};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use indicatif::{ProgressBar, ProgressStyle};
 use weir_client::{Consumer, Error, Record, TopicPartition};
 
 use super::admin::{AdminArgs, Outcome};
+use super::progress_bar;
 
 const POLL_TIMEOUT: Duration = Duration::from_millis(50);
 const POLL_RECORDS: u64 = 20_000;
@@ -49,8 +48,10 @@ pub(super) async fn read(
     consumer.assign(ranges.keys().cloned())?;
     ranges.iter().try_for_each(|(partition, range)| consumer.seek(partition, range.start))?;
     let mut reading = Reading { ranges, stops, before_ms };
-    let (bar, total) = (progress_bar(), reading.offsets_left());
-    bar.set_length(total);
+    // The total is an upper bound, because reading stops at the first newer record.
+    let total = reading.offsets_left();
+    let bar =
+        progress_bar(total, "Checking timestamps {wide_bar} {human_pos} of at most {human_len} records");
     let (mut read_bytes, mut progressed) = (0, Instant::now());
     while !reading.ranges.is_empty() {
         let (unfinished, left) = (reading.ranges.len(), reading.offsets_left());
@@ -141,14 +142,4 @@ impl Reading {
         let selected = self.ranges.extract_if(.., |partition, _| selects(partition));
         self.stops.extend(selected.map(|(partition, _)| (partition, stop.clone())));
     }
-}
-
-/// A bar that disappears when it is dropped. Its total is an upper bound, because reading stops at the first newer record.
-fn progress_bar() -> ProgressBar {
-    let bar = if stderr().is_terminal() { ProgressBar::no_length() } else { ProgressBar::hidden() };
-    let template = "Checking timestamps {wide_bar} {human_pos} of at most {human_len} records";
-    if let Ok(style) = ProgressStyle::with_template(template) {
-        bar.set_style(style);
-    }
-    bar
 }

@@ -10,6 +10,8 @@ mod source;
 mod unread;
 mod until;
 
+use std::time::Duration;
+
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
@@ -18,6 +20,9 @@ pub(crate) use self::group::GroupOptions;
 pub(crate) use self::parse::Parser;
 pub(crate) use self::source::{Ends, Start, Topics};
 pub(crate) use self::until::Until;
+
+/// How long the records that were sent may take to be acknowledged after a signal.
+pub(crate) const FLUSH_AFTER_SIGNAL: Duration = Duration::from_secs(5);
 
 /// The handlers for Ctrl-C and SIGTERM. Until they are installed, either signal ends the process at once.
 pub(crate) struct Signals {

@@ -13,15 +13,13 @@ use weir_client::{
 };
 
 use super::source::require_partition;
-use super::{Parser, Signals, show_warnings};
+use super::{FLUSH_AFTER_SIGNAL, Parser, Signals, show_warnings};
 use crate::commands::connection::warn;
 use crate::commands::retention::Retention;
 
 /// The most sent records whose delivery results wait to be checked. It bounds their memory to about 4 MiB.
 const MAX_PENDING_RECORDS: usize = 1 << 16;
 const READ_BUFFER_BYTES: usize = 64 << 10;
-/// How long the records that were sent may take to be acknowledged after a signal.
-const FLUSH_AFTER_SIGNAL: Duration = Duration::from_secs(5);
 /// How often a broker that does not know the topic yet is asked for its configs again.
 const DESCRIBE_ATTEMPTS: u32 = 50;
 

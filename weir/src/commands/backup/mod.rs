@@ -6,7 +6,7 @@ use std::io::{self, BufWriter, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
+use indicatif::HumanBytes;
 use weir_broker::BackupSource;
 use weir_metadata::properties::{BrokerConfig, keys};
 
@@ -78,10 +78,7 @@ fn check_directory(path: &Path, config: &BrokerConfig) -> Result<(), String> {
 /// Returns the size of the backup.
 fn write(source: &BackupSource, directory: Option<&Path>) -> io::Result<u64> {
     let bytes = source.size_bytes()?;
-    let progress = ProgressBar::new(bytes);
-    if let Ok(style) = ProgressStyle::with_template("{wide_bar} {bytes} of {total_bytes}, {eta} left") {
-        progress.set_style(style);
-    }
+    let progress = super::progress_bar(bytes, "{wide_bar} {bytes} of {total_bytes}, {eta} left");
     if let Some(root) = directory {
         source.write(&mut Directory { root, progress: &progress })?;
     } else {

@@ -3,23 +3,20 @@
 //! Invariant: each record of a partition before [`Progress::next`] is acknowledged, or does not belong to the copy.
 
 use std::collections::VecDeque;
-use std::io::{IsTerminal, stderr};
 use std::ops::Range;
 use std::time::Duration;
 
-use indicatif::{ProgressBar, ProgressStyle};
 use tokio::time::{Instant, sleep};
 use weir_client::{Consumer, Delivery, Error, ErrorCode, Producer, ProducerRecord, Record, TopicPartition};
 
+use crate::commands::progress_bar;
 use crate::commands::retention::Retention;
-use crate::console::{Signals, show_warnings};
+use crate::console::{FLUSH_AFTER_SIGNAL, Signals, show_warnings};
 
 const POLL_TIMEOUT: Duration = Duration::from_millis(20);
 const POLL_RECORDS: usize = 2000;
 /// The most records that await their acknowledgement. It bounds their entries to 2 MiB.
 const MAX_PENDING_RECORDS: usize = 1 << 15;
-/// How long the records that were sent may take to be acknowledged after a signal.
-const FLUSH_AFTER_SIGNAL: Duration = Duration::from_secs(5);
 /// The most that a batch with one record exceeds that record, as a share of the record and in bytes.
 const BATCH_OVERHEAD: (usize, usize) = (64, 128);
 
@@ -166,7 +163,7 @@ impl Pump<'_> {
             self.consumer.seek(id, ledger.progress[id.partition as usize].sent).map_err(text)?;
         }
         let (total, mut progressed) = (offsets_left(ledger.progress), Instant::now());
-        let bar = progress_bar(total);
+        let bar = progress_bar(total, "Copying {wide_bar} {human_pos} of {human_len} offsets, {eta} left");
         while !reading.is_empty() {
             let left = offsets_left(ledger.progress);
             match self.consumer.poll_batch(POLL_RECORDS, self.poll_bytes, POLL_TIMEOUT).await {
@@ -248,15 +245,4 @@ impl Pump<'_> {
 
 fn too_large(error: &Error) -> String {
     format!("{error}; the reader and the writer each have half of --buffer-memory")
-}
-
-/// A bar that disappears when it is dropped. It counts offsets, some of which have no record.
-fn progress_bar(offsets: u64) -> ProgressBar {
-    let bar = if stderr().is_terminal() { ProgressBar::new(offsets) } else { ProgressBar::hidden() };
-    if let Ok(style) =
-        ProgressStyle::with_template("Copying {wide_bar} {human_pos} of {human_len} offsets, {eta} left")
-    {
-        bar.set_style(style);
-    }
-    bar
 }
