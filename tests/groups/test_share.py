@@ -69,7 +69,7 @@ def test_features_locks_and_restarts(test):
 
 
 def test_new_records_with_the_offsets_of_lost_ones_are_delivered(test):
-    with Server(test, 64, ENABLED | {"log.flush.interval.messages": 2**63 - 1}) as server:
+    with Server(test, 64, ENABLED | brokers.NO_SYNCS) as server:
         _, topic = prepare(server)
         member = Session(server.bootstrap, "g", "a", topic)
         equal(member.acknowledge(accept_all(member.take())), {0: 0}, "acknowledgements")

@@ -96,7 +96,7 @@ def test_a_power_failure(test):
 
 
 def test_an_abort_in_the_same_epoch_is_synced_and_written_again_if_it_is_lost(test):
-    server = Weir(test, overrides={**PROPERTIES, "log.flush.interval.messages": 2**63 - 1})
+    server = Weir(test, overrides={**PROPERTIES, **brokers.NO_SYNCS})
     topic = topic_of(test, server)
     session = Session(server, "a")
     session.write(topic, b"aborted")
