@@ -4,6 +4,7 @@ import java.util.List;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.function.BooleanSupplier;
+import java.util.function.LongSupplier;
 import java.util.function.Supplier;
 import weir.agent.broker.Broker;
 import weir.agent.broker.pool.Budget;
@@ -35,6 +36,8 @@ final class LargeWorks {
     private final Semaphore turn = new Semaphore(1, true);
     /** What all large works have added to the heap's count. */
     private long countedBytes;
+    /** What they were last allowed to allocate. The heap counts that only at their next check. */
+    private long claimedBytes;
     private boolean isClosed;
 
     LargeWorks(Budget budget, Refusals refusals, Supplier<List<Work>> allWorks) {
@@ -61,8 +64,8 @@ final class LargeWorks {
         }
         count(work.large, work.bytes());
         long neededBytes = work.bytes() + bytes;
-        BooleanSupplier fits = () -> Math.max(1, bytes) <= freeBytes();
-        if (neededBytes <= work.large.assuredBytes || fits.getAsBoolean()) {
+        BooleanSupplier fits = () -> tryClaim(work, bytes, this::freeBytes);
+        if (fits.getAsBoolean() || neededBytes <= work.large.assuredBytes) {
             return;
         }
         if (work.kind == Hook.PARSE) {
@@ -71,10 +74,10 @@ final class LargeWorks {
             throw end(work, bytes, Outcome.NO_BUDGET);
         }
         // The batches of a steady load leave old garbage, which the JVM collects by itself. They must not depend on the budget.
-        boolean probablyFits = bytes + work.objectBytes <= heap.mostFreeBytes();
+        LongSupplier probablyFreeBytes = () -> heap.mostFreeBytes() - work.objectBytes;
         long countBefore = collections.count();
-        Outcome outcome = collections.collectFor(fits, work.large.assuredBytes > 0 && !probablyFits);
-        if (outcome == Outcome.FULL || outcome == Outcome.NO_BUDGET && !probablyFits) {
+        Outcome outcome = collections.collectFor(fits, work.large.assuredBytes > 0 && bytes > probablyFreeBytes.getAsLong());
+        if (outcome == Outcome.FULL || outcome == Outcome.NO_BUDGET && !tryClaim(work, bytes, probablyFreeBytes)) {
             throw end(work, bytes, outcome);
         } else if (collections.count() > countBefore) {
             // Half of the free heap allows for the lower bounds, and a work that keeps growing needs only a few collections.
@@ -119,7 +122,24 @@ final class LargeWorks {
             heap.addWork(addedBytes);
             countedBytes += addedBytes;
             large.countedBytes = bytes;
+            claimedBytes -= large.claimedBytes;
+            large.claimedBytes = 0;
         }
+    }
+
+    /** Batches that have not got their turn in time go on together, and must not be granted the same free bytes. */
+    private synchronized boolean tryClaim(Work work, long bytes, LongSupplier freeBytes) {
+        boolean fits = Math.max(1, bytes) <= freeBytes.getAsLong() - claimedByOthers(work);
+        if (fits && work.kind != Hook.PARSE) {
+            claimedBytes += bytes - work.large.claimedBytes;
+            work.large.claimedBytes = bytes;
+        }
+        return fits;
+    }
+
+    /** A request takes no turn, so it would lose its connection for the claim of any batch. */
+    private synchronized long claimedByOthers(Work work) {
+        return work.kind == Hook.PARSE || work.large == null ? 0 : claimedBytes - work.large.claimedBytes;
     }
 
     /** Small objects count only with lower bounds, so a heap that is full of anything has nothing free until it is collected. */
@@ -149,7 +169,8 @@ final class LargeWorks {
     private long othersBytes(Work work) throws ReflectiveOperationException {
         long ownBytes = (work.large == null ? 0 : work.large.countedBytes) + heap.footprintBytes(requestBytes());
         long smallBytes = allWorks.get().stream().filter(other -> other != work && other.large == null).mapToLong(Work::bytes).sum();
-        return Math.max(0, heap.workBytes() - ownBytes) + smallBytes;
+        // A claim that has been allocated already seems to be state.
+        return Math.max(0, heap.workBytes() - ownBytes) + smallBytes + claimedByOthers(work);
     }
 
     /** The size of the request that this thread handles, or 0. */

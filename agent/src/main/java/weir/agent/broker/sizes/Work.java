@@ -45,6 +45,8 @@ final class Work {
         long freeBytesBefore;
         /** The part of the work that the heap has counted. */
         long countedBytes;
+        /** What it was allowed to allocate at its last check. */
+        long claimedBytes;
         /** After a collection for this work, the size up to which it needs no other. Otherwise 0. */
         long assuredBytes;
         boolean hasTurn;

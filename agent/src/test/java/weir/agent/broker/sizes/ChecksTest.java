@@ -166,6 +166,18 @@ class ChecksTest {
     }
 
     @Test
+    void worksThatMissTheirTurnAreNotGrantedTheSameFreeBytes() {
+        fillHeapTo(20);
+        assertEquals(ACCEPTED, work(Hook.VALIDATE, () -> {
+            call(Hook.RECORD, 60 * MIB);
+            assertEquals(RETRY, withoutTurn(60), "the first record is not allocated yet");
+            assertEquals(ACCEPTED, withoutTurn(30));
+            fillHeapTo(80);
+            assertEquals(RETRY, withoutTurn(60), "the first record is allocated, but not counted yet");
+        }));
+    }
+
+    @Test
     void theCleanerReturnsToAPartitionWhenTheHeapHasDrained() {
         fillHeapTo(100);
         cleanerTurnsToThePartition();
@@ -262,6 +274,14 @@ class ChecksTest {
 
     private String record(Hook kind, int mib) {
         return work(kind, () -> call(Hook.RECORD, mib * MIB));
+    }
+
+    /** An interrupt ends the wait for the turn, as its timeout does. */
+    private String withoutTurn(int mib) {
+        return onAnotherThread(() -> {
+            Thread.currentThread().interrupt();
+            return record(Hook.VALIDATE, mib);
+        }).join();
     }
 
     /** Returns {@link #ACCEPTED}, or the name of Kafka's exception. */
