@@ -10,6 +10,8 @@ import javax.management.openmbean.CompositeData;
 /** Asks the JVM's garbage collector for its size and for collections. Unlike System.gc, these work with -XX:+DisableExplicitGC. */
 public final class Collector {
     private static final int FULL_COLLECTION_ATTEMPTS = 5;
+    /** Null until the first full collection. */
+    private static volatile Boolean isExplicitConcurrent;
 
     private Collector() {}
 
@@ -25,7 +27,14 @@ public final class Collector {
 
     /** Returns whether a full collection has run. The JVM skips it while a codec has pinned an array. */
     public static boolean collectFully() {
+        if (isExplicitConcurrent == null) {
+            isExplicitConcurrent = option("ExplicitGCInvokesConcurrent").equals("true");
+        }
         WeakReference<Object> garbage = new WeakReference<>(new Object());
+        // A histogram also walks the heap, but no flag can disable its collection or make it concurrent.
+        if (!isExplicitConcurrent) {
+            System.gc();
+        }
         for (int attempt = 0; attempt < FULL_COLLECTION_ATTEMPTS && garbage.get() != null; attempt++) {
             run("gcClassHistogram", (Object) new String[0]);
         }

@@ -12,7 +12,7 @@ import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
 
-/** Measures the heap after each collection, and forces one. It is not thread-safe. */
+/** Measures the heap after each collection. It is not thread-safe. */
 public final class Heap {
     /** These stop the application and leave no garbage. */
     private static final List<String> FULL_COLLECTORS = Arrays.asList("MarkSweepCompact", "PS MarkSweep", "G1 Old Generation");
@@ -23,8 +23,6 @@ public final class Heap {
     private final List<GarbageCollectorMXBean> collectors = new ArrayList<>(ManagementFactory.getGarbageCollectorMXBeans());
     private final List<MemoryPoolMXBean> pools = new ArrayList<>(ManagementFactory.getMemoryPoolMXBeans());
     private final long[] counts;
-    /** Null until the first forced collection. */
-    private Boolean isExplicitFull;
 
     public Heap() {
         // These count pauses within a concurrent cycle, which leave the young garbage in place.
@@ -69,25 +67,6 @@ public final class Heap {
     public Sample takeLatestSample() {
         Arrays.fill(counts, 0);
         return takeSample();
-    }
-
-    /** Leaves no garbage. Flags can disable System.gc, or make it concurrent. */
-    public void collectFully() {
-        // A concurrent cycle can take many times as long as a full collection, and its time would be lost for the budget.
-        isExplicitFull = isExplicitFull != null ? isExplicitFull : !Collector.option("ExplicitGCInvokesConcurrent").equals("true");
-        if (isExplicitFull) {
-            long before = fullCount();
-            System.gc();
-            isExplicitFull = fullCount() != before;
-        }
-        if (!isExplicitFull) {
-            Collector.collectFully();
-        }
-    }
-
-    private long fullCount() {
-        return collectors.stream().filter(collector -> FULL_COLLECTORS.contains(collector.getName()))
-            .mapToLong(GarbageCollectorMXBean::getCollectionCount).sum();
     }
 
     /** The heap at the end of a collector's last collection. */

@@ -1,20 +1,39 @@
 package weir.agent.application.memory;
 
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Paths;
 import java.util.List;
-import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.LongSupplier;
 import weir.agent.MemoryProbe;
+import weir.agent.core.Clock;
 import weir.agent.core.Options;
 import weir.agent.core.Part;
+import weir.agent.gc.Collector;
+import weir.agent.gc.Heap;
 import weir.agent.hook.Boundary;
 import weir.agent.hook.Feature;
+import weir.agent.hook.Handler;
 import weir.agent.hook.Hook;
 
-/** Turns the {@link Guard} on and off, with the option hold. */
-public final class GuardPart extends Part {
+/**
+ * Applies the {@link HoldPolicy} to this JVM's heap, with the option hold.
+ *
+ * <p>A forced collection runs on the thread that needs its result, so a poll is late and not empty. This object's lock is held meanwhile,
+ * which costs nothing because the collection stops all threads. Nothing is printed under that lock, because the application may send its
+ * standard error to Kafka.
+ */
+public final class GuardPart extends Part implements Handler {
     private final Limit limit;
     private final LongSupplier fetchedBytes;
-    private final AtomicReference<Guard> guard = new AtomicReference<>();
+    /** 0 while the guard is off. */
+    private volatile long maxHoldMs;
+    /** It is null until the first poll or status, because the management classes must not be loaded at the JVM's startup. */
+    private Heap heap;
+    /** It is null until the first poll, and with a collector that cannot measure the heap. */
+    private HoldPolicy policy;
+    private long grantedBytes;
+    private boolean hasWarned;
 
     public GuardPart(Limit limit, LongSupplier fetchedBytes) {
         super("guard");
@@ -22,19 +41,35 @@ public final class GuardPart extends Part {
         this.fetchedBytes = fetchedBytes;
     }
 
-    public boolean isHolding() {
-        Guard active = guard.get();
-        return active != null && active.isHolding();
+    public synchronized boolean isHolding() {
+        return policy != null && policy.isHolding();
     }
 
-    public long heldMs() {
-        Guard active = guard.get();
-        return active == null ? 0 : active.heldMs();
+    public synchronized long heldMs() {
+        return policy == null ? 0 : policy.heldMs(Clock.nowMs());
     }
 
-    public long collectionMs() {
-        Guard active = guard.get();
-        return active == null ? 0 : active.collectionMs();
+    public synchronized long collectionMs() {
+        return policy == null ? 0 : policy.collectionMs();
+    }
+
+    @Override
+    public synchronized Object handle(Hook hook, Object value, long bytes, Object consumer, Object argument) {
+        if (maxHoldMs == 0 || !canMeasure()) {
+            return value;
+        } else if (policy == null) {
+            policy = new HoldPolicy(heap.capacityBytes(), Collector.usedBytes(), maxHoldMs);
+        }
+        if (hook == Hook.DELIVERED) {
+            policy.delivered(bytes);
+            return value;
+        }
+        try {
+            measure();
+        } catch (OutOfMemoryError e) {
+            // A hold must not end because the heap is too full to be measured.
+        }
+        return grantedBytes;
     }
 
     @Override
@@ -47,9 +82,9 @@ public final class GuardPart extends Part {
         if (limit.bytes() == 0) {
             stop();
             print(state());
-        } else if (guard.get() == null || guard.get().maxHoldMs != options.holdMs()) {
-            guard.set(new Guard(limit, fetchedBytes, options.holdMs()));
-            Boundary.of(Feature.GUARD).open(guard.get());
+        } else if (maxHoldMs != options.holdMs()) {
+            reset(options.holdMs());
+            Boundary.of(Feature.GUARD).open(this);
             MemoryProbe.active = new GuardedProbe();
         }
     }
@@ -58,26 +93,17 @@ public final class GuardPart extends Part {
     protected void stop() {
         MemoryProbe.active = new MemoryProbe();
         Boundary.of(Feature.GUARD).close();
-        limit.guardFetches(Long.MAX_VALUE);
-        guard.set(null);
+        reset(0);
     }
 
     @Override
     protected String state() {
-        Guard active = guard.get();
-        if (active == null) {
+        if (maxHoldMs == 0) {
             return "off, because it needs the option memory in an application";
-        } else if (!active.canMeasure()) {
+        } else if (!canMeasure()) {
             return "off, because this collector cannot measure the heap within 5 % of the time; G1, Parallel and Serial can";
         }
         return "consumers deliver less while the heap stays full";
-    }
-
-    @Override
-    protected void tick() {
-        if (guard.get() != null) {
-            guard.get().tick();
-        }
     }
 
     @Override
@@ -86,11 +112,89 @@ public final class GuardPart extends Part {
     }
 
     @Override
-    protected void describe(List<String> lines) {
-        Guard active = guard.get();
-        String row = active == null ? null : active.row();
-        if (row != null) {
-            lines.add("  " + row);
+    protected synchronized void describe(List<String> lines) {
+        if (policy != null) {
+            lines.add("  " + policy.row(Clock.nowMs()));
+        }
+    }
+
+    @Override
+    protected void tick() {
+        String heapText;
+        boolean hasTimedOut;
+        synchronized (this) {
+            if (isHolding()) {
+                measure();
+            }
+            if (heldMs() == 0) {
+                return;
+            }
+            heapText = policy.heapText();
+            hasTimedOut = policy.hasTimedOut(Clock.nowMs());
+        }
+        if (!hasWarned) {
+            warn("the heap is nearly full of something other than fetches (" + heapText + "), probably of records that the "
+                + "application keeps, so its consumers wait until it frees memory");
+            hasWarned = true;
+        }
+        if (hasTimedOut) {
+            // The warning comes first, because the heap may run out right after the hold.
+            warn("the heap has stayed full for " + maxHoldMs / 1000 + " s (" + heapText + "), so the consumers continue, and the heap "
+                + "may run out");
+            synchronized (this) {
+                policy.giveUp(Clock.nowMs());
+            }
+        }
+    }
+
+    private synchronized void reset(long newMaxHoldMs) {
+        maxHoldMs = newMaxHoldMs;
+        heap = null;
+        policy = null;
+        grantedBytes = Long.MAX_VALUE;
+        hasWarned = false;
+        limit.guardFetches(Long.MAX_VALUE);
+    }
+
+    /** Whether this JVM's collector has full collections. */
+    private synchronized boolean canMeasure() {
+        heap = heap == null ? new Heap() : heap;
+        return !heap.isConcurrent;
+    }
+
+    private void measure() {
+        report();
+        long startMs = Clock.nowMs();
+        if (policy.wantsCollection(Collector.usedBytes(), startMs)) {
+            try {
+                Collector.collectFully();
+            } finally {
+                policy.forced(startMs, Clock.nowMs());
+            }
+            report();
+        }
+        grantedBytes = policy.grantBytes(Collector.usedBytes(), Clock.nowMs());
+        limit.guardFetches(policy.fetchLimitBytes());
+    }
+
+    private void report() {
+        Heap.Sample sample = heap.takeSample();
+        if (sample != null) {
+            policy.collected(sample.liveBytes, fetchedBytes.getAsLong(), heap.capacityBytes());
+        }
+    }
+
+    private static void warn(String text) {
+        System.err.println("weir-agent: " + text + "; to see what holds the heap, run: weir doctor capture --pid " + ownPid()
+            + " -o evidence && weir doctor evidence");
+    }
+
+    /** RuntimeMXBean.getName would look up the host's name. */
+    private static String ownPid() {
+        try {
+            return Files.readSymbolicLink(Paths.get("/proc/self")).toString();
+        } catch (IOException e) {
+            return "PID";
         }
     }
 
