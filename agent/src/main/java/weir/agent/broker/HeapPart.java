@@ -42,7 +42,7 @@ public final class HeapPart extends TrafficPart {
 
     @Override
     protected void tick() throws ReflectiveOperationException {
-        traffic.tick(this);
+        traffic.get().forgetEndedThreads();
         budget().tick(traffic.broker::warn);
     }
 

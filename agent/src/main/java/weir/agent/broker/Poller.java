@@ -6,6 +6,7 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import weir.agent.broker.pool.Budget;
+import weir.agent.broker.pool.Pool;
 import weir.agent.core.Members;
 import weir.agent.patch.Places;
 
@@ -17,11 +18,13 @@ final class Poller {
     /** The selector's own map of open channels by id. */
     final Map<?, ?> channels;
     final boolean isFetcher;
+    final Pool pool;
     private final boolean isServer;
 
     Poller(Traffic traffic, Object selector) throws ReflectiveOperationException {
         this.traffic = traffic;
         isFetcher = isFetcher(Thread.currentThread().getClass());
+        pool = isFetcher ? traffic.budget.replicas : traffic.budget.clients;
         isServer = (Integer) Members.get(selector, "maxReceiveSize") != UNLIMITED;
         channels = isBroker() ? (Map<?, ?>) Members.get(selector, "channels") : Collections.emptyMap();
     }

@@ -25,7 +25,7 @@ import weir.agent.core.Members;
  * <p>It may wait for memory, but its sender may be as slow as Kafka allows. Its connection is closed only if it is large by itself, and
  * does not fit after a full collection.
  */
-final class Receive extends Transfer implements Pool.Holder {
+final class Receive implements Transfer, Pool.Holder {
     /** Each attempt that finds no place in the heap costs a full collection. */
     private static final int MAX_FAILURES = 3;
     /** A measurement that the collections' budget has denied is repeated after this time. */
@@ -39,6 +39,8 @@ final class Receive extends Transfer implements Pool.Holder {
     volatile Object unappended;
     /** Kafka's channel refers to it until it is complete. After that, the agent must not keep its buffer alive. */
     private final WeakReference<Object> networkReceive;
+    private final Poller poller;
+    private final Traffic traffic;
     private final Object id;
     private final Object channel;
     private final SelectionKey key;
@@ -75,11 +77,12 @@ final class Receive extends Transfer implements Pool.Holder {
     }
 
     Receive(Poller poller, Object id, Object channel, Object networkReceive, int bytes) throws ReflectiveOperationException {
-        super(poller);
+        this.poller = poller;
         this.id = id;
         this.channel = channel;
         this.networkReceive = new WeakReference<>(networkReceive);
         this.bytes = bytes;
+        traffic = poller.traffic;
         budget = traffic.budget;
         chargedBytes = budget.chargeBytes(bytes);
         footprintBytes = budget.heap.footprintBytes(bytes);
@@ -100,7 +103,7 @@ final class Receive extends Transfer implements Pool.Holder {
             if (lease != null) {
                 lease.release();
             }
-            lease = pool.charge(this, use(), chargedBytes);
+            lease = poller.pool.charge(this, use(), chargedBytes);
             lease.markAllocated(footprintBytes);
         }
     }
@@ -152,7 +155,7 @@ final class Receive extends Transfer implements Pool.Holder {
         if (state == State.ARRIVED || state == State.MEASURING && measurement.isDone() && mayTry(measurement.join())) {
             // Without a collection, only the allocation itself can tell.
             isUnmeasurable = state == State.MEASURING && !fitsBesideState();
-            lease = budget.request(pool, this, use(), chargedBytes);
+            lease = budget.request(poller.pool, this, use(), chargedBytes);
             state = State.QUEUED;
         } else if (state == State.MEASURING && measurement.getNow(null) == Outcome.FULL) {
             state = State.REFUSED;
@@ -292,7 +295,7 @@ final class Receive extends Transfer implements Pool.Holder {
     }
 
     @Override
-    void inspect() throws ReflectiveOperationException {
+    public void inspect() throws ReflectiveOperationException {
         Object incoming = networkReceive.get();
         boolean isComplete = isComplete();
         ByteBuffer buffer = (ByteBuffer) Members.first(incoming, "buffer");
@@ -300,7 +303,7 @@ final class Receive extends Transfer implements Pool.Holder {
         if (sender == null && buffer != null && (!isComplete || bytes >= traffic.table.minBytes)) {
             identify(buffer, isComplete ? bytes : buffer.position());
         }
-        if (!key.isValid() || isComplete && !isResponsePending(channel)) {
+        if (!key.isValid() || isComplete && !Transfer.isResponsePending(channel)) {
             end();
             if (!poller.isFetcher && !isRecorded) {
                 traffic.table.add(sender(), bytes, "", System.currentTimeMillis());
@@ -320,7 +323,7 @@ final class Receive extends Transfer implements Pool.Holder {
     }
 
     @Override
-    void end() throws ReflectiveOperationException {
+    public void end() throws ReflectiveOperationException {
         traffic.receives.remove(id, this);
         if (!poller.transfers.remove(this)) {
             return;

@@ -6,20 +6,21 @@ import weir.agent.broker.senders.Senders;
 import weir.agent.core.Members;
 
 /** A Fetch request with remote reads, until its response has been sent or its connection is closed. */
-final class RemoteFetch extends Transfer {
+final class RemoteFetch implements Transfer {
     final Object connectionId;
     final String sender;
+    private final Poller poller;
     private final List<RemoteRead> reads = new ArrayList<>();
     private volatile boolean isOver;
 
     RemoteFetch(Poller poller, Object context) throws ReflectiveOperationException {
-        super(poller);
+        this.poller = poller;
         connectionId = Members.get(context, "connectionId");
         sender = Senders.of(RemoteRead.API, context);
     }
 
     synchronized RemoteRead addRead() {
-        RemoteRead read = new RemoteRead(traffic, this, reads.isEmpty());
+        RemoteRead read = new RemoteRead(poller.traffic, this, reads.isEmpty());
         reads.add(read);
         return read;
     }
@@ -29,15 +30,15 @@ final class RemoteFetch extends Transfer {
     }
 
     @Override
-    void inspect() throws ReflectiveOperationException {
+    public void inspect() throws ReflectiveOperationException {
         Object channel = poller.channels.get(connectionId);
-        if (channel == null || !isResponsePending(channel)) {
+        if (channel == null || !Transfer.isResponsePending(channel)) {
             end();
         }
     }
 
     @Override
-    synchronized void end() {
+    public synchronized void end() {
         isOver = true;
         reads.forEach(RemoteRead::fetchEnded);
         poller.transfers.remove(this);

@@ -44,7 +44,7 @@ public final class RequestsPart extends TrafficPart {
 
     @Override
     protected void tick() throws ReflectiveOperationException {
-        traffic.tick(this);
+        traffic.get().forgetEndedThreads();
         traffic.broker.warn(table().takeLogLine(System.nanoTime()));
     }
 

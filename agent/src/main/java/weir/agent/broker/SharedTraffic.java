@@ -12,7 +12,7 @@ import weir.agent.patch.Patcher;
 /** Keeps a running broker's network and remote reads patched while the part requests or the part heap needs them. */
 public final class SharedTraffic {
     final Broker broker;
-    private final Patcher patcher;
+    final Patcher patcher;
     private final Set<Part> users = new LinkedHashSet<>();
     private volatile Traffic traffic = new Traffic();
 
@@ -38,17 +38,6 @@ public final class SharedTraffic {
         if (users.remove(user) && users.isEmpty()) {
             traffic = new Traffic();
             patcher.remove();
-        }
-    }
-
-    void check() throws UnmodifiableClassException {
-        patcher.check();
-    }
-
-    /** Each user calls this once a second. */
-    void tick(Part user) throws ReflectiveOperationException {
-        if (user == users.iterator().next()) {
-            traffic.tick();
         }
     }
 }

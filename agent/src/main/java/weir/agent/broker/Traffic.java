@@ -24,17 +24,13 @@ final class Traffic implements Handler {
     private final Map<Thread, Handling> handlers = new ConcurrentHashMap<>();
     private final RemoteReads remote = new RemoteReads(this);
 
-    void tick() throws ReflectiveOperationException {
+    /** A thread that has ended no longer inspects its transfers. */
+    void forgetEndedThreads() throws ReflectiveOperationException {
         for (Map.Entry<Thread, Poller> poller : pollers.entrySet()) {
-            boolean isAlive = poller.getKey().isAlive();
-            for (Transfer transfer : poller.getValue().transfers) {
-                if (isAlive) {
-                    transfer.wake();
-                } else {
+            if (!poller.getKey().isAlive()) {
+                for (Transfer transfer : poller.getValue().transfers) {
                     transfer.end();
                 }
-            }
-            if (!isAlive) {
                 pollers.remove(poller.getKey());
             }
         }

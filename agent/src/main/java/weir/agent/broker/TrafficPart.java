@@ -14,7 +14,7 @@ abstract class TrafficPart extends Part {
 
     @Override
     protected final void check() throws Exception {
-        traffic.check();
+        traffic.patcher.check();
     }
 
     @Override

@@ -34,7 +34,7 @@ final class ClassPatch extends ClassVisitor {
                 return "it has no member " + member;
             }
         }
-        return place.edit == null || place.expects(count(place)) ? null : place.mismatch(count(place));
+        return place.mismatch(count(place));
     }
 
     int count(Place place) {

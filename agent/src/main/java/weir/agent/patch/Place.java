@@ -110,12 +110,10 @@ final class Place {
             : null;
     }
 
-    boolean expects(int count) {
-        return count >= minMatches && count <= maxMatches;
-    }
-
+    /** How this number of matches differs from the expected one, or null. */
     String mismatch(int count) {
-        return "it has " + count + " places for " + edit + ", not " + minMatches + (maxMatches > minMatches ? " to " + maxMatches : "");
+        return edit == null || count >= minMatches && count <= maxMatches ? null
+            : "it has " + count + " places for " + edit + ", not " + minMatches + (maxMatches > minMatches ? " to " + maxMatches : "");
     }
 
     @Override

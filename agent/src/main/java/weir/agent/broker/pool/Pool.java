@@ -316,7 +316,7 @@ public final class Pool {
 
     /** One attempt's claim on bytes of this pool. Any of the methods that end it may be called repeatedly. */
     public final class Lease {
-        public final Use use;
+        private final Use use;
         private final Holder holder;
         private final long requestedBytes;
         private final long ticket = nextTicket++;

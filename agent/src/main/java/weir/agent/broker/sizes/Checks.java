@@ -38,10 +38,10 @@ final class Checks implements Handler {
     private static final int ENCODED_KEY_FACTOR = 6;
 
     final Budget budget;
+    final Refusals refusals;
     private final long largeBytes;
     /** A large work is measured each time that it has grown by this much. */
     private final long stepBytes;
-    private final Refusals refusals;
     private final LargeWorks largeWorks;
     private final ThreadLocal<Work> works = ThreadLocal.withInitial(this::newWork);
     private final Set<Work> ofAllThreads = Collections.synchronizedSet(Collections.newSetFromMap(new WeakHashMap<>()));
@@ -73,10 +73,6 @@ final class Checks implements Handler {
 
     private List<Work> allWorks() {
         return new ArrayList<>(ofAllThreads);
-    }
-
-    void describe(List<String> lines) {
-        refusals.describe(lines);
     }
 
     @Override

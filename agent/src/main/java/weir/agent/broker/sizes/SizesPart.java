@@ -88,6 +88,6 @@ public final class SizesPart extends Part {
         if (!unchecked.isEmpty()) {
             lines.add("  unchecked places=" + String.join(",", unchecked));
         }
-        running.describe(lines);
+        running.refusals.describe(lines);
     }
 }
