@@ -89,6 +89,26 @@ def test_acks_1_does_not_wait_but_consumers_and_commits_do(test):
     test.prove("no client sees a record or an offset that is not synced")
 
 
+@pytest.mark.alone
+def test_a_request_sees_the_records_that_were_acknowledged_before_it(test):
+    syncs = Syncs(test, "/slow-")
+    server = syncs.server(test)
+    client, partitions = server.wire(), [("slow", index) for index in range(4)]
+    equal(client.create_topic("slow", len(partitions)), 0, "the topic's creation")
+
+    def write(acks):
+        produce(client, "slow", range(len(partitions)), acks=acks)
+        equal({it["error"] for it in client.receive("Produce")["topics"][0]["partitions"]}, {0}, "the errors of Produce")
+
+    write(-1)
+    syncs.set(20)
+    write(1)
+    equal(client.offsets(partitions, -1), dict.fromkeys(partitions, 2), "the end offsets")
+    write(1)
+    equal(client.delete_records("slow", 0, 3), (0, 3), "the deletion up to the last acknowledged record")
+    test.prove("ListOffsets and DeleteRecords include the records of acks=1, as on a single Kafka broker")
+
+
 def held_batch(test, timeout_ms=120_000, **settings):
     """A server whose syncs of one topic are held, and a client whose batch for that topic is appended."""
     syncs = Syncs(test, "/held-0/")

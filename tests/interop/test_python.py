@@ -284,7 +284,7 @@ def test_aiokafka_offsets_and_administration(t):
         a = AIOKafkaAdminClient(bootstrap_servers=t.bootstrap)
         await a.start()
         await a.create_topics([NewTopic(topic, 2, 1)])
-        async with AIOKafkaProducer(bootstrap_servers=t.bootstrap, compression_type="lz4", linger_ms=50) as p:
+        async with AIOKafkaProducer(bootstrap_servers=t.bootstrap, acks="all", compression_type="lz4", linger_ms=50) as p:
             futures = [await p.send(topic, b"%d" % i, partition=1, timestamp_ms=1_700_000_000_000 + i * 1000) for i in range(100)]
             await asyncio.gather(*futures)
         c = AIOKafkaConsumer(bootstrap_servers=t.bootstrap)

@@ -13,6 +13,7 @@ mod loggers;
 mod login;
 mod outcome;
 pub(crate) mod oversized;
+mod pending_syncs;
 mod request;
 mod respond;
 mod response;

@@ -17,6 +17,7 @@ use weir_protocol::messages::k02_list_offsets::{
 use weir_protocol::records::TimestampedOffset;
 
 use crate::api::error::ConnectionError;
+use crate::api::pending_syncs::PendingSyncs;
 use crate::api::request::Request;
 use crate::api::response::Response;
 use crate::replica::Partition;
@@ -66,13 +67,15 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     let asked = request.decode(ListOffsetsRequest::decode)?;
     request.authorized();
     let partitions: usize = asked.topics.iter().map(|topic| topic.partitions.len()).sum();
-    let entry = size_of::<ListOffsetsPartitionResponse>() + 2 * size_of::<(&str, i32)>();
+    let entry = size_of::<ListOffsetsPartitionResponse>()
+        + 2 * size_of::<(&str, i32)>()
+        + PendingSyncs::PARTITION_BYTES;
     let topic = size_of::<ListOffsetsTopicResponse>();
     let names: usize = asked.topics.iter().map(|it| topic + it.name.len()).sum();
     let lists = if request.version == 0 { segment_lists_bytes(&request, &asked) } else { 0 };
     request.lease_more(partitions.saturating_mul(entry) + names + lists).await?;
     let repeated = repeated(&asked);
-    let mut waits = false;
+    let mut waits = pending_syncs(&request, &asked).wait(&mut request).await;
     let configured_ms = request.broker.config.load().get(keys::REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS);
     let timeout_ms =
         if asked.timeout_ms > 0 { asked.timeout_ms.into() } else { configured_ms.min(i32::MAX.into()) };
@@ -119,6 +122,18 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     }
     let response = ListOffsetsResponse { topics, ..ListOffsetsResponse::default() };
     Ok(Some(request.respond(|w| response.encode(w, request.version)).await?))
+}
+
+/// The syncs that would change a result, because the high watermark limits it.
+fn pending_syncs(request: &Request, asked: &ListOffsetsRequest) -> PendingSyncs {
+    let (access, topics) = (request.access(), &request.broker.replicas.topics);
+    let permitted = asked.topics.iter().filter(|topic| {
+        asked.replica_id == CONSUMER && access.allows(Operation::Describe, Resource::Topic(&topic.name))
+    });
+    PendingSyncs::of(permitted.flat_map(|topic| {
+        let wanted = topic.partitions.iter().filter(|it| matches!(it.timestamp, 0..|LATEST| MAX_TIMESTAMP));
+        wanted.filter_map(|it| topics.led_partition(&topic.name, it.partition_index, NO_EPOCH).ok())
+    }))
 }
 
 /// The memory for the segment offsets in a ListOffsets v0 response, and for the temporary list of one partition's segments.

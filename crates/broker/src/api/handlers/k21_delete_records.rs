@@ -23,6 +23,7 @@ use crate::plan::WAITING_BYTES;
 use crate::replica::Partition;
 use crate::replica::disk::DiskQueues;
 use crate::replica::errors::storage_code;
+use crate::runtime::now_ms;
 use crate::security::authorizer::Access;
 use crate::telemetry::audit::{Caller, audit};
 
@@ -160,6 +161,10 @@ fn move_one(broker: &Broker, caller: &Caller, name: &str, index: i32, offset: i6
     }
     if !topic.settings.load().config.delete {
         return Err(ErrorCode::POLICY_VIOLATION);
+    }
+    // The offset may be that of a record with `acks=1`, which the high watermark passes only after its sync.
+    if !(0..=partition.high_watermark().get()).contains(&offset) && partition.awaits_sync() {
+        partition.flush(now_ms()).map_err(|error| failed(broker, &partition, &error))?;
     }
     let old_start = partition.log_start_offset().get();
     let moved = partition.move_log_start(offset).map_err(|error| failed(broker, &partition, &error))?;

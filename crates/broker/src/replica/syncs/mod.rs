@@ -51,9 +51,14 @@ impl SyncState {
 }
 
 impl Partition {
+    /// Whether the log has records that the high watermark passes only after a sync.
+    pub(crate) fn awaits_sync(&self) -> bool {
+        self.log().awaits_sync()
+    }
+
     /// Has the log synced if its high watermark waits for that. It never blocks.
     pub(super) fn request_sync(&self) {
-        if self.log().awaits_sync() && self.sync.replace(REQUESTED) != REQUESTED {
+        if self.awaits_sync() && self.sync.replace(REQUESTED) != REQUESTED {
             let Syncs { small, large, .. } = &*self.disk.requested_syncs;
             let bytes = (self.log().size_bytes() as u32)
                 .wrapping_sub(self.sync.begun_at_bytes.load(Ordering::Relaxed));
