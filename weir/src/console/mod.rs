@@ -3,6 +3,7 @@
 pub(crate) mod consume;
 mod format;
 mod group;
+mod json;
 mod parse;
 mod printer;
 pub(crate) mod produce;

@@ -6,9 +6,9 @@ use std::io::{BufRead, Read};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use encoding_rs::{Encoding, UTF_8};
-use serde_json::{Map, Value};
 
 use super::flag;
+use super::json::{Json, Members, take};
 
 /// A key or a value. `None` is null.
 pub(crate) type Field<'a> = Option<Cow<'a, [u8]>>;
@@ -188,56 +188,57 @@ fn split_once<'a>(bytes: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u
     Some((&bytes[..at], &bytes[at + separator.len()..]))
 }
 
-fn parse_json(line: &[u8]) -> Result<Parsed<'static>, String> {
-    let mut object: Map<String, Value> = serde_json::from_slice(line).map_err(|error| {
-        format!(
-            "expected a JSON object such as {{\"value\":\"text\"}}, alone on its line; error at column {}",
-            error.column()
-        )
-    })?;
+fn parse_json(line: &[u8]) -> Result<Parsed<'_>, String> {
+    let mut object = match serde_json::from_slice(line) {
+        Ok(Json::Object(members)) => members,
+        other => {
+            let column = other.err().map_or(1, |error| error.column());
+            return Err(format!(
+                "expected a JSON object such as {{\"value\":\"text\"}}, alone on its line; error at column {column}"
+            ));
+        }
+    };
     // Require a value field, because otherwise any unrelated JSON document would be sent as a tombstone.
-    if !object.contains_key("value") && !object.contains_key("value_base64") {
+    if !object.iter().any(|(name, _)| matches!(&**name, "value" | "value_base64")) {
         return Err("the object has no \"value\"; omit --format json to send each line as a value".to_owned());
     }
-    let timestamp_ms = match object.remove("timestamp") {
-        None | Some(Value::Null) => None,
+    let timestamp_ms = match take(&mut object, "timestamp") {
+        None | Some(Json::Null) => None,
         // In Kafka, a timestamp of -1 means that the record has none.
-        Some(value) => Some(
-            value.as_i64().filter(|ms| *ms >= -1).ok_or("\"timestamp\" is not a number of milliseconds")?,
-        ),
+        Some(Json::Integer(ms @ -1..)) => Some(ms),
+        Some(_) => return Err("\"timestamp\" is not a number of milliseconds".to_owned()),
     };
-    let headers = match object.remove("headers") {
-        None | Some(Value::Null) => Vec::new(),
-        Some(Value::Array(headers)) => headers.into_iter().map(parse_header).collect::<Result<_, _>>()?,
+    let headers = match take(&mut object, "headers") {
+        None | Some(Json::Null) => Vec::new(),
+        Some(Json::Array(headers)) => headers.into_iter().map(parse_header).collect::<Result<_, _>>()?,
         Some(_) => return Err("\"headers\" is not an array of objects with \"key\" and \"value\"".to_owned()),
     };
     // Ignore the fields that describe where `weir consume` read the record. They do not say where to send it.
-    object.retain(|name, _| !matches!(name.as_str(), "topic" | "partition" | "offset" | "timestamp_type"));
+    object.retain(|(name, _)| !matches!(&**name, "topic" | "partition" | "offset" | "timestamp_type"));
     let (key, value) = key_and_value(object)?;
     Ok(Parsed { key, value, headers, timestamp_ms })
 }
 
-fn parse_header(header: Value) -> Result<(Cow<'static, [u8]>, Field<'static>), String> {
-    let Value::Object(header) = header else { return Err("a header is not an object".to_owned()) };
+fn parse_header(header: Json<'_>) -> Result<(Cow<'_, [u8]>, Field<'_>), String> {
+    let Json::Object(header) = header else { return Err("a header is not an object".to_owned()) };
     let (key, value) = key_and_value(header)?;
     Ok((key.ok_or("a header has no \"key\"")?, value))
 }
 
-fn key_and_value(mut object: Map<String, Value>) -> Result<(Field<'static>, Field<'static>), String> {
-    let mut field = |name: &str| match (object.remove(name), object.remove(&format!("{name}_base64"))) {
-        (None | Some(Value::Null), None) => Ok(None),
-        (Some(Value::String(text)), None) => Ok(Some(text.into_bytes().into())),
-        (None, Some(Value::String(text))) => match STANDARD.decode(text) {
+fn key_and_value(mut object: Members<'_>) -> Result<(Field<'_>, Field<'_>), String> {
+    let mut field = |name, encoded| match (take(&mut object, name), take(&mut object, encoded)) {
+        (None | Some(Json::Null), None) => Ok(None),
+        (Some(Json::Text(Cow::Borrowed(text))), None) => Ok(Some(text.as_bytes().into())),
+        (Some(Json::Text(Cow::Owned(text))), None) => Ok(Some(text.into_bytes().into())),
+        (None, Some(Json::Text(text))) => match STANDARD.decode(&*text) {
             Ok(bytes) => Ok(Some(bytes.into())),
-            Err(error) => Err(format!("\"{name}_base64\" is not base64: {error}")),
+            Err(error) => Err(format!("\"{encoded}\" is not base64: {error}")),
         },
-        _ => Err(format!(
-            "expected either \"{name}\" with a string or null, or \"{name}_base64\" with a string"
-        )),
+        _ => Err(format!("expected either \"{name}\" with a string or null, or \"{encoded}\" with a string")),
     };
-    let fields = (field("key")?, field("value")?);
-    match object.keys().next() {
-        Some(name) => Err(format!("unknown field \"{:.80}\"", name.escape_debug().to_string())),
+    let fields = (field("key", "key_base64")?, field("value", "value_base64")?);
+    match object.first() {
+        Some((name, _)) => Err(format!("unknown field \"{:.80}\"", name.escape_debug().to_string())),
         None => Ok(fields),
     }
 }
