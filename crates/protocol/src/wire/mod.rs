@@ -30,8 +30,8 @@ pub use frame::{put_record_frame, read_record_frame};
 pub use reader::{MAX_STRING_BYTES, Reader};
 pub use sink::{
     Counter, Sink, encoded_len, put_array_len, put_bool, put_bytes, put_bytes_len, put_f64, put_i8, put_i16,
-    put_i32, put_i64, put_nullable_string, put_string, put_u16, put_u32, put_uuid, put_uvarint, put_varint,
-    put_varlong,
+    put_i32, put_i64, put_long_array, put_nullable_string, put_string, put_u16, put_u32, put_uuid,
+    put_uvarint, put_varint, put_varlong,
 };
 pub(crate) use sink::{check_default, check_nullable, put_nullable_bytes};
 pub use tags::{KnownTag, RawTag, UnknownTags, put_empty_tags, put_tags};

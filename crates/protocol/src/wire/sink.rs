@@ -14,6 +14,12 @@ pub trait Sink {
     fn put_error(&mut self, code: i16) {
         self.put(&code.to_be_bytes());
     }
+
+    /// Which element [`put_long_array`] must write if `index` is the next, or `None` if the sink needs no more. A sink that keeps
+    /// only a section of the output thus saves the encoding of the elements outside it.
+    fn wanted_element(&mut self, index: usize) -> Option<usize> {
+        Some(index)
+    }
 }
 
 impl Sink for Vec<u8> {
@@ -52,6 +58,27 @@ macro_rules! put_number {
     )*};
 }
 put_number!(put_i8 i8, put_i16 i16, put_u16 u16, put_i32 i32, put_u32 u32, put_i64 i64, put_f64 f64);
+
+/// Writes an array whose elements the sink may pass over. What is encoded into one sink may have only one such array.
+///
+/// # Errors
+/// Those of [`put_array_len`] and of `put`.
+pub fn put_long_array<T>(
+    w: &mut dyn Sink,
+    flexible: bool,
+    elements: &[T],
+    mut put: impl FnMut(&mut dyn Sink, &T) -> Result<(), EncodeError>,
+) -> Result<(), EncodeError> {
+    put_array_len(w, flexible, Some(elements.len()))?;
+    let mut next = 0;
+    while let Some(index) = w.wanted_element(next)
+        && let Some(element) = elements.get(index)
+    {
+        put(w, element)?;
+        next = index + 1;
+    }
+    Ok(())
+}
 
 /// Writes a boolean as one byte, 1 or 0.
 pub fn put_bool(w: &mut dyn Sink, value: bool) {

@@ -18,8 +18,8 @@ use weir_protocol::messages::k03_metadata::{
 };
 use weir_protocol::messages::{ApiKey, ErrorCode};
 use weir_protocol::wire::{
-    EncodeError, Sink, put_array_len, put_bool, put_empty_tags, put_i32, put_nullable_string, put_string,
-    put_uuid,
+    EncodeError, Sink, put_array_len, put_bool, put_empty_tags, put_i32, put_long_array, put_nullable_string,
+    put_string, put_uuid,
 };
 
 use crate::api::error::ConnectionError;
@@ -337,35 +337,33 @@ impl Body {
         if version >= 1 {
             put_bool(w, is_internal(topic.name()));
         }
-        put_array_len(w, flexible, Some(topic.partitions().len()))?;
         // Version 0 omits the replicas on brokers that the response does not list.
-        let listed = |ids: &[i32]| {
-            let mut ids = ids.to_vec();
-            ids.retain(|id| version > 0 || self.broker.address_of(image, *id, self.listener).is_some());
-            ids
+        let list = |listed: &mut Vec<i32>, ids: &[i32]| {
+            listed.clear();
+            let is_listed =
+                |id: &&i32| version > 0 || self.broker.address_of(image, **id, self.listener).is_some();
+            listed.extend(ids.iter().filter(is_listed));
         };
-        for partition in topic.partitions() {
+        // The partitions share one entry, so that its lists are allocated once.
+        let mut entry = MetadataResponsePartition::default();
+        put_long_array(w, flexible, topic.partitions(), |w, partition| {
             let leader = self.broker.leader_of(image, partition, self.listener);
-            let replica_nodes = listed(&partition.replicas);
-            MetadataResponsePartition {
-                error_code: match leader {
-                    Ok(_) if replica_nodes.len() < partition.replicas.len() => {
-                        ErrorCode::REPLICA_NOT_AVAILABLE
-                    }
-                    Ok(_) => ErrorCode::NONE,
-                    Err(_) if version < FIRST_WITH_LISTENER_ERROR => ErrorCode::LEADER_NOT_AVAILABLE,
-                    Err(code) => code,
-                },
-                partition_index: partition.partition_id,
-                leader_id: leader.unwrap_or(NO_LEADER),
-                leader_epoch: partition.leader_epoch,
-                replica_nodes,
-                isr_nodes: listed(&partition.isr),
-                offline_replicas: self.broker.offline_replicas(image, partition, self.listener),
-                ..MetadataResponsePartition::default()
-            }
-            .encode(w, version)?;
-        }
+            list(&mut entry.replica_nodes, &partition.replicas);
+            list(&mut entry.isr_nodes, &partition.isr);
+            entry.error_code = match leader {
+                Ok(_) if entry.replica_nodes.len() < partition.replicas.len() => {
+                    ErrorCode::REPLICA_NOT_AVAILABLE
+                }
+                Ok(_) => ErrorCode::NONE,
+                Err(_) if version < FIRST_WITH_LISTENER_ERROR => ErrorCode::LEADER_NOT_AVAILABLE,
+                Err(code) => code,
+            };
+            entry.partition_index = partition.partition_id;
+            entry.leader_id = leader.unwrap_or(NO_LEADER);
+            entry.leader_epoch = partition.leader_epoch;
+            entry.offline_replicas = self.broker.offline_replicas(image, partition, self.listener);
+            entry.encode(w, version)
+        })?;
         if version >= 8 {
             put_i32(w, self.topic_operations(topic.name()));
         }

@@ -12,7 +12,7 @@ use weir_protocol::messages::k35_describe_log_dirs::{
 };
 use weir_protocol::messages::{ApiKey, ErrorCode};
 use weir_protocol::wire::{
-    EncodeError, Sink, put_array_len, put_bool, put_empty_tags, put_i32, put_i64, put_string,
+    EncodeError, Sink, put_array_len, put_bool, put_empty_tags, put_i32, put_i64, put_long_array, put_string,
 };
 use weir_storage::{Log, LogDir, PlannedMove, TopicPartition};
 
@@ -216,10 +216,7 @@ impl Described {
         let logs = self.logs.get(first..first + count).unwrap_or_default();
         let Some(one) = logs.first() else { return Ok(()) };
         put_string(w, flexible, one.name().topic())?;
-        put_array_len(w, flexible, Some(logs.len()))?;
-        for log in logs {
-            log.describe().encode(w, self.version)?;
-        }
+        put_long_array(w, flexible, logs, |w, log| log.describe().encode(w, self.version))?;
         if flexible {
             put_empty_tags(w);
         }

@@ -108,6 +108,15 @@ struct Window<'a> {
     skip: usize,
     capacity: usize,
     seen: usize,
+    /// The last element of the part's long array that began before the end of a window.
+    element: Element,
+}
+
+/// An element of a long array: its index, and its position in the part.
+#[derive(Clone, Copy, Default)]
+struct Element {
+    index: usize,
+    position: usize,
 }
 
 impl Sink for Window<'_> {
@@ -116,6 +125,18 @@ impl Sink for Window<'_> {
         let to = (self.skip + self.capacity).saturating_sub(self.seen).clamp(from, bytes.len());
         self.out.extend_from_slice(&bytes[from..to]);
         self.seen += bytes.len();
+    }
+
+    fn wanted_element(&mut self, index: usize) -> Option<usize> {
+        if self.seen > self.skip + self.capacity {
+            return None;
+        }
+        if index < self.element.index {
+            self.seen = self.element.position;
+        } else {
+            self.element = Element { index, position: self.seen };
+        }
+        Some(self.element.index)
     }
 }
 
@@ -171,7 +192,7 @@ impl Parts {
 
     pub(in crate::api) async fn send(&self, receiver: &Receiver) -> Result<(), ConnectionError> {
         let whole = self.header.size_bytes() + self.body_bytes;
-        let (mut place, mut sent) = (Place { part: 0, skip: 0 }, 0);
+        let (mut place, mut sent) = (Place::default(), 0);
         let mut outdated = None;
         while sent < whole {
             // Always lease the encoder's working memory before the send buffer. Only the send buffer is held while waiting
@@ -186,7 +207,7 @@ impl Parts {
             if sent == 0 {
                 self.header.put(&mut window, self.body_bytes);
             }
-            self.fill(&mut window, bytes, &mut place)?;
+            place.fill(&mut window, bytes, self.items, &self.encode)?;
             drop(work);
             if sent == 0 && self.throttle_ms > 0 {
                 super::throttle_time::report(
@@ -230,39 +251,82 @@ impl Parts {
                 && lease.try_cover(self.image_bytes).is_ok());
         may_continue.then_some(()).ok_or(ConnectionError::Outdated(self.header.api))
     }
+}
 
-    /// Encodes the response from position `place` on into the buffer `window`, until that holds `most` bytes or the response
-    /// is complete.
-    fn fill(&self, window: &mut Vec<u8>, most: usize, place: &mut Place) -> Result<(), EncodeError> {
-        while window.len() < most && place.part < self.items + 2 {
-            let part = match place.part {
+/// The progress of a response in parts: the next part to encode, counted from `Part::Head`, and how many of its bytes were
+/// already sent.
+#[derive(Default)]
+struct Place {
+    part: usize,
+    skip: usize,
+    element: Element,
+}
+
+impl Place {
+    /// Encodes the response from here on into the buffer `window`, until that holds `most` bytes or the response is complete.
+    fn fill(
+        &mut self,
+        window: &mut Vec<u8>,
+        most: usize,
+        items: usize,
+        encode: &impl Fn(Part, &mut dyn Sink) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        while window.len() < most && self.part < items + 2 {
+            let part = match self.part {
                 0 => Part::Head,
-                at if at <= self.items => Part::Item(at - 1),
+                at if at <= items => Part::Item(at - 1),
                 _ => Part::Tail,
             };
             let capacity = most - window.len();
-            let mut sink = Window { out: window, skip: place.skip, capacity, seen: 0 };
-            (self.encode)(part, &mut sink)?;
-            if sink.seen > place.skip + capacity {
-                place.skip += capacity;
+            let mut sink = Window { out: window, skip: self.skip, capacity, seen: 0, element: self.element };
+            encode(part, &mut sink)?;
+            *self = if sink.seen > self.skip + capacity {
+                Place { part: self.part, skip: self.skip + capacity, element: sink.element }
             } else {
-                *place = Place { part: place.part + 1, skip: 0 };
-            }
+                Place { part: self.part + 1, ..Place::default() }
+            };
         }
         Ok(())
     }
 }
 
-/// The progress of a response in parts: the next part to encode, counted from `Part::Head`, and how many of its bytes were
-/// already sent.
-struct Place {
-    part: usize,
-    skip: usize,
-}
-
 #[cfg(test)]
 mod tests {
+    use weir_protocol::wire::put_long_array;
+
     use super::*;
+
+    #[test]
+    fn windows_of_any_size_give_the_whole_response_and_encode_each_element_about_once() {
+        let mut random = weir_testkit::rng();
+        for _ in 0..200 {
+            let mut array =
+                || Vec::from_iter((0..random.usize(..300)).map(|index| vec![index as u8; index % 7]));
+            let (arrays, calls) = ([array(), array(), array()], std::cell::Cell::new(0));
+            let encode = |part, w: &mut dyn Sink| {
+                w.put(b"start");
+                if let Part::Item(index) = part {
+                    put_long_array(w, true, &arrays[index], |w, element| {
+                        calls.set(calls.get() + 1);
+                        w.put(element);
+                        Ok(())
+                    })?;
+                }
+                w.put(b"end");
+                Ok(())
+            };
+            let mut whole = Vec::new();
+            parts(arrays.len()).for_each(|part| encode(part, &mut whole).unwrap());
+            let elements = calls.replace(0);
+            let (mut place, mut windows, most) =
+                (Place::default(), Vec::<Vec<u8>>::new(), random.usize(1..100));
+            while windows.len() * most < whole.len() {
+                place.fill(windows.push_mut(Vec::new()), most, arrays.len(), &encode).unwrap();
+            }
+            assert_eq!(windows.concat(), whole);
+            assert!(calls.get() <= elements + windows.len(), "{} calls for {elements} elements", calls.get());
+        }
+    }
 
     #[test]
     fn a_response_of_very_many_items_yields_and_fails_when_it_can_never_fit() {
