@@ -13,6 +13,7 @@ use super::layer::{Context, Layer, resolvable};
 use super::listeners::{Listeners, split_host_port};
 use super::note::{Note, NoteLevel, note};
 use super::providers::{ConfigProviders, Resolver};
+use super::source::{Inherited, InheritedByTopics};
 use super::table::{Property, Scope, index_of, properties};
 use super::value::{FromValue, Value};
 use super::{ConfigMap, Release};
@@ -85,6 +86,7 @@ struct Inner {
     /// The effective value of each property, indexed by its row in the property table.
     values: Vec<Option<Value>>,
     listeners: Listeners,
+    inherited: InheritedByTopics,
 }
 
 impl BrokerConfig {
@@ -104,6 +106,7 @@ impl BrokerConfig {
                 overridden: BTreeSet::new(),
                 values,
                 listeners,
+                inherited: InheritedByTopics::default(),
             }),
         }
     }
@@ -324,6 +327,11 @@ impl BrokerConfig {
     pub(super) fn default_of(&self, row: &Property) -> Option<Value> {
         let index = index_of(row.scope, row.name)?;
         self.inner.derived.get(&index).cloned().or_else(|| self.release().default_of(row))
+    }
+
+    /// What topics inherit from this configuration. `compute` runs only at the first call.
+    pub(super) fn inherited_by_topics(&self, compute: fn(&Self) -> Vec<Inherited>) -> &[Inherited] {
+        self.inner.inherited.0.get_or_init(|| compute(self))
     }
 
     fn static_values(&self) -> Vec<Option<Value>> {

@@ -5,48 +5,11 @@ use std::collections::BTreeMap;
 use super::broker_config::BrokerConfig;
 use super::group_config::{broker_property, group_value};
 use super::per_listener::overridden_property;
+use super::source::{ConfigSource, ConfigSynonym, Inherited};
 use super::table::{Property, Scope, lookup, properties};
 use super::topic_config::topic_value;
 use super::value::PropertyType;
 use super::{ConfigMap, Release};
-
-/// Where a config's value comes from. The discriminants are the codes of Kafka's DescribeConfigs response.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(i8)]
-pub enum ConfigSource {
-    /// The value comes from a config override of the topic.
-    DynamicTopic = 1,
-    /// The value comes from a dynamic config of this broker.
-    DynamicBroker = 2,
-    /// The value comes from a dynamic config of all brokers.
-    DynamicDefaultBroker = 3,
-    /// The value comes from the properties file or the command line.
-    StaticBroker = 4,
-    /// The value is the config's default.
-    Default = 5,
-    /// The value comes from a client-metrics subscription.
-    ClientMetrics = 7,
-    /// The value comes from a config override of the group.
-    Group = 8,
-}
-
-impl ConfigSource {
-    /// The number of this config source in DescribeConfigs responses.
-    pub fn id(self) -> i8 {
-        self as i8
-    }
-}
-
-/// One source of a config's value. Synonyms are listed in order of precedence.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ConfigSynonym {
-    /// The name under which the config is set in one synonym of a DescribeConfigs response.
-    pub name: String,
-    /// The config's value in one synonym of a DescribeConfigs response; `None` if it must not be shown.
-    pub value: Option<String>,
-    /// Where this value is set.
-    pub source: ConfigSource,
-}
 
 /// The description of one config.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -97,7 +60,7 @@ impl Describe<'_> {
         ConfigEntry {
             name: row.name.to_owned(),
             value: value.filter(|_| !sensitive),
-            source: synonyms.first().map_or(ConfigSource::Default, |synonym| synonym.source),
+            source: source_of(&synonyms),
             read_only,
             sensitive,
             config_type: row.kind.config_type_id(),
@@ -146,49 +109,69 @@ fn shown(release: Release, row: &Property, is_set: bool) -> bool {
     is_set || (release.has(row) && !row.internal)
 }
 
+fn source_of(synonyms: &[ConfigSynonym]) -> ConfigSource {
+    synonyms.first().map_or(ConfigSource::Default, |synonym| synonym.source)
+}
+
+/// The topic configs of a topic without overrides.
+fn inherited_by_topics(broker: &BrokerConfig) -> Vec<Inherited> {
+    let inherited = |row: &'static Property| {
+        let synonyms = |strongest: Option<&&str>| {
+            strongest.map_or_else(Vec::new, |name| broker_synonyms(broker, &row.broker_names, name))
+        };
+        let giving = row.broker_names.iter().find(|name| broker.value(name).is_some());
+        Inherited {
+            row,
+            value: topic_value(broker, &ConfigMap::new(), row).map(|value| value.to_string()),
+            synonyms: synonyms(row.broker_names.first()),
+            new_topic_source: source_of(&synonyms(giving)),
+        }
+    };
+    properties().iter().filter(|row| row.scope == Scope::Topic).map(inherited).collect()
+}
+
 /// The configs of a topic.
 pub fn describe_topic(
     broker: &BrokerConfig,
     overrides: &ConfigMap,
     wanted: &Describe<'_>,
 ) -> Vec<ConfigEntry> {
-    topic_entries(broker, overrides, wanted, |row| row.broker_names.first().copied())
+    topic_entries(broker, overrides, wanted, |inherited| source_of(&inherited.synonyms))
 }
 
-/// The configs of a topic as CreateTopics reports them. Unlike in DescribeConfigs, a value that only an older
-/// broker property supplies also counts as a source.
+/// The configs of a topic as CreateTopics reports them.
 pub(crate) fn describe_new_topic(broker: &BrokerConfig, overrides: &ConfigMap) -> Vec<ConfigEntry> {
-    topic_entries(broker, overrides, &Describe::default(), |row| {
-        let gives = |name: &&&str| broker.value(name).is_some();
-        row.broker_names.iter().find(gives).copied()
-    })
+    topic_entries(broker, overrides, &Describe::default(), |inherited| inherited.new_topic_source)
 }
 
-/// Describes a topic's configs. For each config, `strongest` returns the broker property with the highest precedence, with
-/// which its list of broker synonyms begins.
+/// Describes a topic's configs. `source` gives the source of a config that the topic does not override.
 fn topic_entries(
     broker: &BrokerConfig,
     overrides: &ConfigMap,
     wanted: &Describe<'_>,
-    strongest: impl Fn(&Property) -> Option<&'static str>,
+    source: fn(&Inherited) -> ConfigSource,
 ) -> Vec<ConfigEntry> {
-    let rows = properties().iter().filter(|row| {
-        row.scope == Scope::Topic
-            && wanted.wants(row.name)
-            && shown(broker.release(), row, overrides.contains_key(row.name))
-    });
-    rows.map(|row| {
-        let value = topic_value(broker, overrides, row).map(|value| value.to_string());
+    let all = broker.inherited_by_topics(inherited_by_topics);
+    let mut entries = Vec::with_capacity(all.len());
+    for inherited @ Inherited { row, .. } in all {
+        let is_own = overrides.contains_key(row.name);
+        if !wanted.wants(row.name) || !shown(broker.release(), row, is_own) {
+            continue;
+        }
+        let (value, source) = match is_own {
+            true => {
+                (topic_value(broker, overrides, row).map(|it| it.to_string()), ConfigSource::DynamicTopic)
+            }
+            false => (inherited.value.clone(), source(inherited)),
+        };
         let mut synonyms = Vec::new();
-        if overrides.contains_key(row.name) {
-            synonyms.push(synonym(row, row.name, value.clone(), ConfigSource::DynamicTopic));
+        if wanted.synonyms {
+            synonyms.extend(is_own.then(|| synonym(row, row.name, value.clone(), source)));
+            synonyms.extend_from_slice(&inherited.synonyms);
         }
-        if let Some(strongest) = strongest(row) {
-            synonyms.extend(broker_synonyms(broker, &row.broker_names, strongest));
-        }
-        wanted.entry(row, value, false, synonyms)
-    })
-    .collect()
+        entries.push(ConfigEntry { source, ..wanted.entry(row, value, false, synonyms) });
+    }
+    entries
 }
 
 /// Describes the configs of this broker that `wanted` selects, as DescribeConfigs reports them.

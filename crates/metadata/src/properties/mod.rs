@@ -41,6 +41,7 @@ mod per_listener;
 mod providers;
 mod release;
 mod secrets;
+mod source;
 pub mod standalone;
 mod suggest;
 mod table;
@@ -56,8 +57,7 @@ pub use broker_config::{BrokerConfig, Ceilings};
 pub use consumer_groups::assignor_name;
 pub(crate) use describe::describe_new_topic;
 pub use describe::{
-    ConfigEntry, ConfigSource, ConfigSynonym, Describe, describe_broker, describe_broker_defaults,
-    describe_group, describe_topic,
+    ConfigEntry, Describe, describe_broker, describe_broker_defaults, describe_group, describe_topic,
 };
 pub(crate) use dynamic::validate_broker_change;
 pub use dynamic::{ConfigOp, apply_config_op, validate_broker_configs};
@@ -73,6 +73,7 @@ pub use per_listener::{ListenerSetting, overridden_property};
 pub use providers::{ConfigProvider, ConfigProviders, OpenProviders, WantedKeys};
 pub use release::{Aspect, Difference, Release, differences_of_3_9};
 pub use secrets::{Reference, references};
+pub use source::{ConfigSource, ConfigSynonym};
 pub use suggest::{meant, nearest};
 pub use table::{Change, Handling, Importance, Property, Scope, lookup, properties};
 pub(crate) use topic_check::validate_topic_change;
