@@ -4,6 +4,7 @@
 //! A block of at most `max_snappy_history_bytes` is held as a whole, because an encoder may refer to any of it
 //! (klauspost/s2 does, within 4 MiB). Of a larger one that much is kept while the rest streams through.
 
+use std::hint::select_unpredictable;
 use std::ops::Range;
 
 use super::Input;
@@ -16,6 +17,8 @@ const XERIAL_HEADER_BYTES: usize = 16;
 /// Spare bytes after the output buffer: the decoder copies 16 bytes at a time, and may write this far past the end of a
 /// block.
 const SLACK_BYTES: usize = 32;
+/// The longest copy that one element encodes.
+const MAX_COPY_BYTES: usize = 64;
 /// Snappy's highest compression ratio: at best, 3 compressed bytes encode a copy of 64 bytes.
 const MAX_RATIO: usize = 22;
 /// Buffer sizes are rounded up to a multiple of this, so that blocks of similar size can reuse one buffer.
@@ -283,22 +286,15 @@ impl Snappy {
             if self.block_left == 0 || self.at == self.capacity {
                 return Ok(i);
             }
+            let end = self.at + self.block_left.min((self.capacity - self.at) as u64) as usize;
+            let (rest, at) = decode_short(&piece[i..], &mut out[..end], self.at);
+            i = piece.len() - rest.len();
+            self.produced(at - self.at);
             let Some(&tag) = piece.get(i) else { return Ok(i) };
             let extra = extra_bytes(tag);
             let Some(bytes) = piece.get(i + 1..i + 1 + extra) else { return Ok(i) };
             i += 1 + extra;
             self.element(tag, bytes)?;
-            // A fast path for short literals, the usual case: copy 16 bytes and skip the checks of the general path.
-            if self.literal_left > 0
-                && self.literal_left <= 16
-                && self.at + 16 <= self.capacity
-                && let (Some(from), Some(to)) = (piece.get(i..i + 16), out.get_mut(self.at..self.at + 16))
-            {
-                to.copy_from_slice(from);
-                i += self.literal_left;
-                self.produced(self.literal_left);
-                self.literal_left = 0;
-            }
         }
     }
 
@@ -392,6 +388,42 @@ impl Snappy {
         self.copy_left -= count;
         Ok(())
     }
+}
+
+/// Decodes the usual elements of `input` into `out` from `at` on, and returns the rest of the input and the new position. It stops
+/// before the end of either buffer, and at a long literal, a far or overlapping copy, or an invalid offset.
+///
+/// Literals and copies alternate unpredictably, so both take the same instructions and move a fixed number of bytes.
+#[inline(always)]
+fn decode_short<'a>(mut input: &'a [u8], out: &mut [u8], mut at: usize) -> (&'a [u8], usize) {
+    const HALF: usize = MAX_COPY_BYTES / 2;
+    while at + MAX_COPY_BYTES < out.len()
+        && let Some((&tag, after)) = input.split_first()
+        && let Some(literal) = after.first_chunk::<MAX_COPY_BYTES>()
+    {
+        let (kind, upper) = (usize::from(tag & 3), usize::from(tag >> 2));
+        let (is_literal, is_near) = (kind == 0, kind == 1);
+        let length = select_unpredictable(is_near, (upper & 7) + 4, upper + 1);
+        let high = select_unpredictable(is_near, tag >> 5, literal[1]);
+        let offset = usize::from(u16::from_le_bytes([literal[0], high]));
+        let is_unusual_copy = (kind == 3) | (offset < length) | (offset > at);
+        if select_unpredictable(is_literal, upper >= 60, is_unusual_copy) {
+            break;
+        }
+        let from = select_unpredictable(is_literal, at, at.wrapping_sub(offset));
+        let Some(earlier) = out[from..].first_chunk() else { break };
+        let source = select_unpredictable(is_literal, literal, earlier);
+        if length <= HALF {
+            let Some(&bytes) = source.first_chunk::<HALF>() else { break };
+            out[at..at + HALF].copy_from_slice(&bytes);
+        } else {
+            let bytes = *source;
+            out[at..at + MAX_COPY_BYTES].copy_from_slice(&bytes);
+        }
+        at += length;
+        input = &after[select_unpredictable(is_literal, upper + 1, kind)..];
+    }
+    (input, at)
 }
 
 /// The number of length or offset bytes that follow a snappy element's tag byte, not counting a literal's content.
