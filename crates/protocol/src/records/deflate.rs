@@ -106,6 +106,15 @@ impl Compressor {
         })
     }
 
+    /// States the exact size of the next stream's input, if it is known. Zstd then clears search tables in proportion to it.
+    pub(super) fn expect(&mut self, size_bytes: Option<u64>) -> Result<(), BatchError> {
+        if let Self::Zstd { context, .. } = self {
+            let error = |code| failed(Codec::Zstd, get_error_name(code));
+            context.set_pledged_src_size(size_bytes).map_err(error)?;
+        }
+        Ok(())
+    }
+
     /// Compresses the next piece of the batch's records, and passes the output to `sink`.
     pub(super) fn write<E: From<BatchError>>(
         &mut self,

@@ -83,7 +83,11 @@ pub fn fuzz_record_batch(data: &[u8]) {
         }
         let codec = Codec::ALL[usize::from(bytes[19]) % Codec::ALL.len()];
         let mut out = Vec::new();
-        let rewrite = Rewrite { to: codec.into(), renumbers: summary.offset_deltas_differ };
+        let rewrite = Rewrite {
+            to: codec.into(),
+            renumbers: summary.offset_deltas_differ,
+            records_size_bytes: Some(summary.records_size_bytes),
+        };
         let again = recompress(&header, &slices, rewrite, &limits, &mut scratch, &mut |bytes| {
             out.extend_from_slice(bytes);
             Ok::<_, BatchError>(())

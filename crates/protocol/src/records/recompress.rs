@@ -19,12 +19,14 @@ pub struct Rewrite {
     /// Whether the rewrite renumbers the records with the offset deltas 0, 1, 2… A batch needs this if validation reported
     /// [`BatchSummary::offset_deltas_differ`](super::BatchSummary::offset_deltas_differ).
     pub renumbers: bool,
+    /// The size of the records before the rewrite, if it is known. A small batch then needs smaller search tables.
+    pub records_size_bytes: Option<u64>,
 }
 
 impl<C: Into<Compression>> From<C> for Rewrite {
     /// Changes the codec and leaves the records unchanged.
     fn from(to: C) -> Self {
-        Self { to: to.into(), renumbers: false }
+        Self { to: to.into(), renumbers: false, records_size_bytes: None }
     }
 }
 
@@ -63,7 +65,7 @@ impl Body<'_> {
         scratch: &mut Scratch,
         sink: &mut dyn FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<BatchHeader, E> {
-        let Rewrite { to, renumbers } = rewrite;
+        let Rewrite { to, renumbers, records_size_bytes } = rewrite;
         let mut out = *header;
         // A batch without records has no body to compress.
         let to = if header.record_count == 0 { Compression::from(Codec::None) } else { to };
@@ -81,6 +83,7 @@ impl Body<'_> {
         };
         let mut source = Source::new(header.body_codec()?, self, Rules::Stored, limits, scratch)?;
         let mut compressor = Compressor::new(to)?;
+        compressor.expect(records_size_bytes.filter(|_| !renumbers))?;
         let mut renumber = renumbers.then(Renumber::default);
         loop {
             let piece = source.fill()?;

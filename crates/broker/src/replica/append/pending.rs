@@ -217,7 +217,7 @@ impl<'a> PendingBatch<'a> {
     pub(super) fn rewrite(&self, summary: &BatchSummary) -> Option<Rewrite> {
         let renumbers = summary.offset_deltas_differ;
         let to = self.target_compression().or(renumbers.then(|| self.codec().into()))?;
-        Some(Rewrite { to, renumbers })
+        Some(Rewrite { to, renumbers, records_size_bytes: Some(summary.records_size_bytes) })
     }
 
     /// Returns the batch header to store. It has the log append time if the topic uses `LogAppendTime`, and otherwise a

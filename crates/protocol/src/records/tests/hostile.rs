@@ -260,7 +260,7 @@ fn odd_offset_deltas_of_a_compressed_batch_are_told_and_set_anew() {
                 Ok::<_, BatchError>(())
             };
             let pieces = split(&mut rng, &packed);
-            let rewrite = Rewrite { to: codec.into(), renumbers: true };
+            let rewrite = Rewrite { renumbers: true, ..codec.into() };
             let anew =
                 recompress(&packed_header, &pieces, rewrite, &limits, &mut scratch, &mut sink).unwrap();
             let out = [IoSlice::new(&out)];

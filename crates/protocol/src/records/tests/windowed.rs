@@ -17,7 +17,7 @@ fn every_operation(header: &BatchHeader, body: Body<'_>) -> Result<Results, Batc
     let summary = validator.try_finish(body, &limits, scratch)?;
     let found = body.find_offset_of_max_timestamp(header, 0, &limits, scratch)?;
     let mut plain = Vec::new();
-    let rewrite = Rewrite { to: Codec::None.into(), renumbers: true };
+    let rewrite = Rewrite { renumbers: true, ..Codec::None.into() };
     body.recompress(header, rewrite, &limits, scratch, &mut |bytes| {
         plain.extend_from_slice(bytes);
         Ok::<_, BatchError>(())
