@@ -63,10 +63,11 @@ impl<'a> Turn<'a> {
 
     /// Runs `work` with memory leased for a read buffer, a decompression buffer and `extra_bytes`. The buffer size that a
     /// batch needs shows only during decompression, so `work` is retried with a larger decompression buffer whenever it
-    /// fails for lack of memory.
+    /// fails for lack of memory. If the batch `may_be_compressed`, the first attempt has such a buffer unless memory is short.
     pub(super) async fn run<T>(
         &self,
         holder: Holder,
+        may_be_compressed: bool,
         extra_bytes: u64,
         mut work: impl FnMut(&mut Scratch) -> Result<T, JobError>,
     ) -> Result<T, JobError> {
@@ -74,7 +75,8 @@ impl<'a> Turn<'a> {
         // Blocking work on one batch uses at most three quarters of the memory budget. The rest is left to small batches,
         // and to the requests that wait for this work.
         let usable = |bytes: u64| (bytes / 4 * 3).saturating_sub(fixed_bytes);
-        let mut bytes = 0;
+        let has_room = usable(self.memory.available()) >= FIRST_SCRATCH_BYTES;
+        let mut bytes = if may_be_compressed && has_room { FIRST_SCRATCH_BYTES } else { 0 };
         loop {
             let _lease = lease_with_timeout(self.memory, fixed_bytes + bytes, holder).await?;
             let error = match block_in_place(|| work(&mut Scratch::with_limit(bytes as usize))) {

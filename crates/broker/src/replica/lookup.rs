@@ -30,7 +30,7 @@ impl TimestampLookups {
             partition.offset_for_timestamp(timestamp, |batch| search(partition, batch, timestamp, scratch))
         };
         let turn = Turn::take(&partition.disk.timestamp_lookups, &self.0).await?;
-        turn.run(Holder::new("timestamp lookup", connection_id), 0, work).await
+        turn.run(Holder::new("timestamp lookup", connection_id), true, 0, work).await
     }
 
     /// Finds the first record of the batch in `ranges` whose offset is at least `from` and whose timestamp is at least
@@ -50,7 +50,7 @@ impl TimestampLookups {
             Ok(body.find_offset_by_timestamp(header, timestamp, from, &UNLIMITED, scratch)?)
         };
         let turn = Turn::take(&partition.disk.timestamp_lookups, &self.0).await?;
-        turn.run(Holder::new("timestamp lookup", connection_id), 0, work).await
+        turn.run(Holder::new("timestamp lookup", connection_id), true, 0, work).await
     }
 }
 

@@ -6,7 +6,9 @@ use std::io::{self, IoSlice};
 
 use weir_budget::{CHUNK_BYTES, ChunkChain, Holder, Lease};
 use weir_net::{Frame, FrameError};
-use weir_protocol::records::{BatchValidator, Body, HEADER_SIZE_BYTES, Scratch, compressor_memory_bytes};
+use weir_protocol::records::{
+    BatchValidator, Body, Codec, HEADER_SIZE_BYTES, Scratch, compressor_memory_bytes,
+};
 use weir_storage::{AppendOrigin, Spool};
 
 use super::PendingBatch;
@@ -133,7 +135,9 @@ impl PendingBatch<'_> {
         // once, because such a copy cannot wait for spool space.
         let turn = Turn::take(&self.partition.disk.spooled_batches, &self.appender.receive).await?;
         let summary = turn
-            .run(holder, 0, |scratch| Ok(validator.try_finish(body, &self.appender.limits, scratch)?))
+            .run(holder, self.codec() != Codec::None, 0, |scratch| {
+                Ok(validator.try_finish(body, &self.appender.limits, scratch)?)
+            })
             .await?;
         let mut recompressed = None;
         if let Some(rewrite) = self.rewrite(&summary) {
@@ -152,7 +156,8 @@ impl PendingBatch<'_> {
                 Ok((header, output))
             };
             let extra_bytes = compressor_memory_bytes(rewrite.to) + WINDOW_BYTES;
-            recompressed = Some(turn.run(holder, extra_bytes as u64, recompress).await?);
+            recompressed =
+                Some(turn.run(holder, self.codec() != Codec::None, extra_bytes as u64, recompress).await?);
         }
         let copying = self.partition.begin_copy().await;
         let (now_ms, leader_epoch) = (now_ms(), self.partition.leader_epoch());
