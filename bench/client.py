@@ -189,6 +189,14 @@ class Speed:
         yield topic
         measure.drop_topic(self.broker.bootstrap, topic)
 
+    @contextlib.contextmanager
+    def topic_for(self, load: Load) -> Iterator[str]:
+        """The topic that `turn` needs."""
+        with self.topic() as topic:
+            if load.action == "consume":
+                self.produce("librdkafka", load, topic)
+            yield topic
+
     def produce(self, client: str, load: Load, topic: str) -> Figures:
         count = RECORDS[load.size]
         result = self.peers[client].turn(f"produce {topic} {load.codec} {load.size} {count} {self.directory}/values-{load.size}", count, 0)
@@ -211,9 +219,7 @@ class Speed:
             return [results.compare(f"{load}, weir / librdkafka", "rate", "weir", "librdkafka", SPEED_GATE),
                     results.compare(f"{load}, weir / the fastest, {fastest}", "rate", "weir", fastest, SPEED_GOAL)]
 
-        with self.topic() as topic:
-            if load.action == "consume":
-                self.produce("librdkafka", load, topic)
+        with self.topic_for(load) as topic:
             turns = {client: functools.partial(self.turn, client, load, topic) for client in self.peers}
             results = paired.take(turns, limits, compare, warm_share=WARM_SHARE)
         print(f"  {load}:", ", ".join(f"{client} {results.median(client, 'rate') / 1e6:.2f} M" for client in turns), flush=True)

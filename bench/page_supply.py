@@ -1,16 +1,27 @@
-"""Keeps recently touched memory free for the page cache while a load writes.
+"""Prepares the page cache for a turn: loads or evicts files, and keeps recently touched memory free while a load writes.
 
 The host of a virtual machine may take back pages that have been free for a second or two. Writing into such a page costs ten
 times as much, and that cost would hide the difference between two brokers."""
 
 import contextlib
 import mmap
+import os
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 STEP_BYTES = 32 << 20
 AHEAD_BYTES = 384 << 20
+
+
+def set_cached(paths: Iterable[Path], is_cached: bool) -> None:
+    """Loads or evicts files. The machine may have evicted them during the turns of others."""
+    for path in paths:
+        with open(path, "rb") as file, open(os.devnull, "wb") as null:
+            if is_cached:
+                os.sendfile(null.fileno(), file.fileno(), 0, path.stat().st_size)
+            else:
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def used_bytes() -> int:

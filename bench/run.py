@@ -19,7 +19,6 @@ then they take up to half of its CPU time, which would double every ratio."""
 import argparse
 import functools
 import json
-import os
 import shutil
 import signal
 import statistics
@@ -125,13 +124,7 @@ class Contender:
         subprocess.run(["sync"], check=True)
 
     def set_cached(self, topic: str, is_cached: bool) -> None:
-        """Loads or evicts a topic's segments. The machine may have evicted them during the turns of others."""
-        for path in self.broker.data.glob(f"{topic}-*/*.log"):
-            with open(path, "rb") as file, open(os.devnull, "wb") as null:
-                if is_cached:
-                    os.sendfile(null.fileno(), file.fileno(), 0, path.stat().st_size)
-                else:
-                    os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        page_supply.set_cached(self.broker.data.glob(f"{topic}-*/*.log"), is_cached)
 
     def fetch_uncached(self, topic: str) -> dict[str, float]:
         """One piece: the raw reader reads the topic from the disk, once at most."""

@@ -63,17 +63,21 @@ def compare(name: str, turns: dict[str, paired.Turn], gate: Gate, limits: Limits
     return paired.take(turns, limits, lambda it: it.compare_rates(name, gate), warm_share=warm_share)
 
 
-def on_directory(kind: str, directory: Path, more: dict[str, Any] | None = None, budget: str = "64MiB", prefix: Sequence[str] = ()) -> Any:
+def directory_settings(kind: str, directory: Path, jar: Path = stores.LOCAL_TIERED_STORAGE_JAR) -> dict[str, Any]:
+    """The properties for a remote store in `directory`. Kafka loads LocalTieredStorage from `jar`."""
     if kind == "weir":
-        settings = stores.Directory(directory / "store").properties()
-    else:
-        settings = {
-            "remote.log.storage.manager.class.name": "org.apache.kafka.server.log.remote.storage.LocalTieredStorage",
-            "remote.log.storage.manager.class.path": stores.LOCAL_TIERED_STORAGE_JAR,
-            "rsm.config.dir": directory / "store",
-            **FOR_KAFKA,
-        }
-    return Broker(kind, directory, {**QUICK, **INTERVALS, **NO_SYNCS, **settings, **(more or {})}, heap="3g", budget=budget, prefix=prefix)
+        return dict(stores.Directory(directory / "store").properties())
+    return {
+        "remote.log.storage.manager.class.name": "org.apache.kafka.server.log.remote.storage.LocalTieredStorage",
+        "remote.log.storage.manager.class.path": jar,
+        "rsm.config.dir": directory / "store",
+        **FOR_KAFKA,
+    }
+
+
+def on_directory(kind: str, directory: Path, more: dict[str, Any] | None = None, budget: str = "64MiB", prefix: Sequence[str] = ()) -> Any:
+    settings = {**QUICK, **INTERVALS, **NO_SYNCS, **directory_settings(kind, directory), **(more or {})}
+    return Broker(kind, directory, settings, heap="3g", budget=budget, prefix=prefix)
 
 
 def from_directory(directory: Path, segment_mib: int, limits: Limits) -> Results:

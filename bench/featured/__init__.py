@@ -1,0 +1,1 @@
+"""The rows of features.py, by subject, and the brokers that they run on."""
