@@ -52,7 +52,7 @@ if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
 %files
 %defattr(-,root,root,-)
 %dir /etc/weir
-%config(noreplace) /etc/weir/server.properties
+%attr(0640,root,weir) %config(noreplace) /etc/weir/server.properties
 /usr/bin/weir
 /usr/lib/systemd/system/weir.service
 /usr/lib/sysusers.d/weir.conf

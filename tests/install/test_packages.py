@@ -73,7 +73,7 @@ def test_the_deb_and_the_tarball(test):
     contains(test.run("java", "-jar", root / "usr/share/weir/weir-agent.jar", "--help"), "attach PID")
     contains((root / "DEBIAN/conffiles").read_text(), "/etc/weir/server.properties")
     scripts = "".join(path.read_text() for path in (root / "DEBIAN").glob("p*"))
-    contains(scripts, "systemd-sysusers")
+    contains(scripts, "systemd-sysusers", "chmod 640 /etc/weir/server.properties")
     check(not re.search(r"(invoke|systemctl).* (try-)?(re)?start", scripts), "installation starts the broker:", scripts)
 
     (root / "etc").mkdir(exist_ok=True)
