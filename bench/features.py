@@ -107,7 +107,8 @@ def check_growth(rows: Sequence[growth.Growth], turns: int) -> list[Verdict]:
     for row in rows:
         sizes = {f"{it:,}": it for it in (row.small, growth.FACTOR * row.small)}
         results = paired.take({name: functools.partial(turn, row, size) for name, size in sizes.items()}, Limits(turns, turns))
-        factor = results.compare(row.name, "cpu", *reversed(sizes)).ratio.median
+        small, large = sizes
+        factor = results.compare(row.name, "cpu", large, small).ratio.median
         verdicts.append(Verdict.of(factor <= growth.MAX_COST_FACTOR))
         table.append([row.name, " and ".join(sizes), *(" and ".join(f"{results.median(it, figure):.3f}" for it in sizes) for figure in ("cpu", "wall")),
                       f"{factor:.1f}", str(verdicts[-1])])

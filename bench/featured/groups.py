@@ -103,7 +103,7 @@ class ConsumerMember:
         return response
 
 
-Member = ConsumerMember | sharing.StreamsMember
+type Member = ConsumerMember | sharing.StreamsMember
 
 
 def streams_member(group: str, topic: str) -> Member:

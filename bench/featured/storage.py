@@ -71,7 +71,7 @@ def offload(server: Server, topic: str) -> float:
     before_bytes = server.stored_bytes(topic)
     equal(server.client.alter(topic, TIERED)[0], 0, "the error code of IncrementalAlterConfigs")
     wait_until(lambda: len(server.segments(topic)) == 1, "only the active segment is local", pause=0.01)
-    return (before_bytes - server.stored_bytes(topic)) / MIB
+    return float((before_bytes - server.stored_bytes(topic)) / MIB)
 
 
 def tiering(server: Server, segment_mib: int) -> Iterator[Turn]:
