@@ -96,7 +96,7 @@ def small_requests(server: Server) -> Figures:
     def exchange(listener: str) -> Figures:
         def work() -> int:
             sent = rdload(server, listener, "produce", topic, "--seconds", 1, "--producers", 2, "--size", 100, "--acks", "all", "--rate", 10_000,
-                          linger_ms=0, batch_num_messages=2, socket_nagle_disable="true")
+                          linger_ms=0, batch_num_messages=2, queue_buffering_max_messages=100, socket_nagle_disable="true")
             return sent + rdload(server, listener, "consume", topic, "--partitions", PARTITIONS, max_partition_fetch_bytes=300,
                                  fetch_wait_max_ms=0, socket_nagle_disable="true")
 
