@@ -27,7 +27,7 @@ public class FullHeap {
     }
 
     public static void main(String[] arguments) throws Exception {
-        Thread.currentThread().setName("jdbc:db?password=canary");
+        Thread.currentThread().setName("Thread-1 for canary");
         Files.readAllBytes(Path.of("/proc/self/status"));
         FullHeap application = new FullHeap();
         CountDownLatch never = new CountDownLatch(1);

@@ -18,6 +18,7 @@ NOBODY = 65534
 MAIN = """package kafka;
 public class Kafka {
     public static void main(String[] arguments) throws Exception {
+        Thread.currentThread().setName("hunter2secret-worker-1");
         System.out.println("ready");
         System.in.read();
     }
@@ -140,6 +141,12 @@ def test_no_report_quotes_a_record_or_a_property(scratch, mode):
                    + f"{entry} WARN A memory leak of {SECRET} (example.Pool)\n"
                    + f'{entry} [user={SECRET}] ERROR Failed with java.lang.OutOfMemoryError: Java heap space at the key {SECRET}\n'
                    + f'{entry} ERROR Exception in thread "main" for {record}\njava.lang.OutOfMemoryError: no space for {record}\n',
+        # Each secret has the place and the form of a logger or of a thread's name.
+        "names.log": f"{entry} WARN Rejected the customer (org.{SECRET}.Smith)\n" * 30
+                     + f"{entry} WARN LEAK: a connection of (org.{SECRET}.Smith)\n"
+                     + f"{entry} [{SECRET}-worker-1] ERROR Failed\njava.lang.OutOfMemoryError: Java heap space\n"
+                     + f'Exception in thread "Thread-1 {SECRET}" java.lang.OutOfMemoryError: Direct buffer memory\n',
+        "threads.txt": f'Full thread dump x\n"{SECRET}" #1 prio=5\n\tat java.nio.Bits.reserveMemory(Bits.java:1)\nJNI global refs: 1\n',
         "server.properties": f"{SETTINGS}plugin.login={SECRET}\nplugin.login=other-{SECRET}\n",
         "flags.txt": f"7:\n-XX:+UseG1GC {SECRET} -XX:MaxHeapSize=1073741824\n",
         "command.txt": f"7:\nVM Arguments:\njvm_args: -Xmx1g -Dfile.store.pw={SECRET}\n{SECRET}\njava_command: app.Main {SECRET}\n",

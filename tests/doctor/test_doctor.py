@@ -394,7 +394,7 @@ def test_compare(before, after, check):
     threads = {}
     for account, side in zip(accounts, ("before", "after")):
         for thread in account["thread_buffers"]:
-            of = threads.setdefault(thread["name"], {"before": 0, "after": 0})
+            of = threads.setdefault(thread["name"] or thread["class"], {"before": 0, "after": 0})
             of[side] += thread["cached_bytes"] + thread["in_flight_bytes"]
     told = {row["name"]: {side: row["cached_bytes"][side] + row["in_flight_bytes"][side] for side in ("before", "after")}
             for row in found["threads"]}

@@ -56,7 +56,7 @@ def test_the_headline_and_its_fix_name_the_field(dump_of, check, failure, field)
 
 def test_one_huge_allocation_blames_no_holder(dump_of, check):
     report = doctor(dump_of("huge", "-XX:MaxDirectMemorySize=8m"), "json")
-    check("the thread's name is redacted", "jdbc:db" in report and "canary" not in report)
+    check("the thread's name is redacted", "Thread-1…" in report and "canary" not in report)
     headline = json.loads(report)["headline"]
     check("the addresses show the free heap", re.search(r"suggest that 2[23]\.\d+ MiB", report), headline)
     check("the allocation is the cause", "one allocation was too large" in headline["why"], headline)

@@ -1,15 +1,55 @@
 //! Keeps secrets out of reports and captures.
 //!
-//! A setting's value is shown only if it is known to be harmless. Free text is cut where a secret may begin.
+//! A setting's value is shown only if it is known to be harmless, and so is each part of a thread's name. Free text is cut where
+//! a secret may begin.
 
 use std::borrow::Cow;
+use std::sync::LazyLock;
 
+use regex::Regex;
 use weir_metadata::properties::{PropertyType, Scope, lookup};
 
-use crate::pattern::pattern;
+use crate::pattern::{compile, pattern};
 
 /// The placeholder that replaces a value that may be a secret.
 pub const REDACTED: &str = "<left out>";
+
+/// The fixed text with which the JVM, Kafka and common frameworks name their threads. `%` is a counter. The only free text is
+/// the listener of a network thread.
+const THREAD_NAMES: &str = concat!(
+    r"^(?:main|Finalizer|Reference Handler|Signal Dispatcher|Common-Cleaner|Attach Listener|DestroyJavaVM|process reaper",
+    r"|(?:Notification|Service|Monitor Deflation|VM|VM Periodic Task) Thread|GC Thread#%|C[12] CompilerThread%",
+    r"|G1 (?:Conc#%|Refine#%|Main Marker|Service))$",
+    r"|\b(?:pool-%-thread-%|Thread-%|Timer-%|ForkJoinPool(?:-%|\.commonPool)-worker-%|RMI TCP (?:Accept|Connection)",
+    r"|HttpClient-%-(?:Worker-%|SelectorManager)|http-nio-%-exec-%|qtp\d{1,10}-%|(?:nio|epoll)EventLoopGroup-%-%",
+    r"|reactor-http-(?:nio|epoll)-%|vert\.x-(?:eventloop|worker)-thread-%)|KafkaListenerEndpointContainer#%-%-C-%",
+    // A broker's.
+    r"|(?:(?:data|control)-plane-)?kafka-(?:request-handler(?:-%)?|socket-acceptor",
+    r"|network-thread(?:-%(?:-ListenerName\([\w-]{1,64}\)-(?:SASL_)?(?:PLAINTEXT|SSL)(?:-%)?)?)?)",
+    r"|kafka-(?:log-cleaner-thread|scheduler)(?:-%)?|(?:kafka-(?:%-)?)?raft-io-thread|remote-log-reader(?:-?%)?",
+    r"|(?:ReplicaFetcher|ReplicaAlterLogDirs|ConsumerFetcher)Thread(?:-%){0,2}|kafka-rlm-(?:copy-|expiration-|follower-)?thread-pool",
+    r"|(?:group|share)-coordinator-event-processor-%|group-metadata-manager-%|ExpirationReaper",
+    r"|(?:quorum-controller-%|metadata-loader|snapshot-generator)-event-handler",
+    // Those of the clients, of Connect and of Streams.
+    r"|kafka-(?:producer-network|admin-client|coordinator-heartbeat)-thread|consumer_background_thread",
+    r"|(?:Consumer|Producer|AdminClient) clientId|connector-(?:dlq-)?(?:producer|consumer|adminclient)",
+    r"|task-thread-|DistributedHerder|KafkaBasedLog|-(?:StreamThread|StateUpdater)-%|-GlobalStreamThread",
+);
+
+/// The known parts of a thread's name, with `…` for the rest; `None` if no part is known. An application may name a thread after
+/// a customer or a URL, and in a log any text may stand where the name does.
+pub fn thread_name(name: &str) -> Option<String> {
+    static KNOWN: LazyLock<Regex> = LazyLock::new(|| compile(&THREAD_NAMES.replace('%', r"\d{1,7}\b")));
+    fn between(text: &str) -> &str {
+        if text.chars().all(|c| " |=-".contains(c)) { text } else { "…" }
+    }
+    let (mut shown, mut end) = (String::new(), 0);
+    for part in KNOWN.find_iter(name) {
+        shown.extend([between(&name[end..part.start()]), part.as_str()]);
+        end = part.end();
+    }
+    (end > 0).then(|| shown + between(&name[end..]))
+}
 
 /// Whether the name of a setting, option or variable suggests a secret.
 fn is_secret(name: &str) -> bool {
@@ -105,6 +145,34 @@ mod tests {
             assert!(is_harmless(name, "17"), "{name}");
         }
         assert!(!is_harmless("sasl.oauthbearer.jwks.endpoint.url", "https://me:pw@example.test/keys"));
+    }
+
+    #[test]
+    fn only_the_known_parts_of_a_threads_name_are_shown() {
+        for name in [
+            "main",
+            "pool-12-thread-7",
+            "data-plane-kafka-network-thread-1-ListenerName(INTERNAL)-SASL_SSL-3",
+            "ReplicaFetcherThread-0-2",
+            "remote-log-reader12",
+        ] {
+            assert_eq!(thread_name(name).as_deref(), Some(name));
+        }
+        for (name, shown) in [
+            ("hunter2-worker-1", None),
+            ("kafka-hunter2-thread", None),
+            ("main hunter2", None),
+            ("Thread-4111111111111111", None),
+            ("pool-1-thread-2 for hunter2", Some("pool-1-thread-2…")),
+            ("hunter2-StreamThread-1", Some("…-StreamThread-1")),
+            ("kafka-network-thread-1-ListenerName(hunter2)", Some("kafka-network-thread-1…")),
+            (
+                "kafka-producer-network-thread | connector-producer-hunter2-0",
+                Some("kafka-producer-network-thread | connector-producer…"),
+            ),
+        ] {
+            assert_eq!(thread_name(name).as_deref(), shown);
+        }
     }
 
     #[test]

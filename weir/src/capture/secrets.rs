@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use weir_doctor::secrets::{REDACTED, is_harmless, redact};
+use weir_doctor::secrets::{REDACTED, is_harmless, thread_name};
 use weir_doctor::terminal::plain;
 use weir_metadata::properties::PropertySet;
 
@@ -27,7 +27,7 @@ pub(super) fn jvm(command: &str, text: &str) -> Result<String, String> {
         "VM.system_properties" => properties(rest)?,
         "VM.command_line" => lines(command_line),
         "VM.flags" => lines(flags),
-        "Thread.print" => lines(|line| Some(thread(line))),
+        "Thread.print" => threads(rest),
         _ => return Ok(text.to_owned()),
     };
     Ok(format!("{process}\n{cleaned}"))
@@ -63,12 +63,18 @@ fn flags(line: &str) -> Option<String> {
     }
 }
 
-/// Thread names may contain secrets, because connection pools name their threads after URLs.
-fn thread(line: &str) -> String {
-    match line.strip_prefix('"').and_then(|rest| rest.rsplit_once('"')) {
-        Some((name, rest)) => format!("\"{}\"{rest}", redact(name)),
-        None => line.to_owned(),
+/// A thread dump with only the known parts of the threads' names, which are all that it has in quotes. A name may contain
+/// quotes and line breaks.
+fn threads(mut text: &str) -> String {
+    let mut out = String::new();
+    while let Some((before, rest)) = text.split_once('"') {
+        let first = rest.find('"').unwrap_or(rest.len());
+        let line_end = rest[first..].find('\n').map_or(rest.len(), |length| first + length);
+        let end = rest[..line_end].rfind('"').unwrap_or(rest.len());
+        out.extend([before, "\"", thread_name(&rest[..end]).as_deref().unwrap_or(REDACTED), "\""]);
+        text = rest.get(end + 1..).unwrap_or_default();
     }
+    out + text
 }
 
 fn is_name(text: &str) -> bool {
@@ -181,6 +187,13 @@ mod tests {
             ("VM.flags", "-XX:OnError=notify -u hunter2 -XX:MaxHeapSize=1024".into(), "-XX:MaxHeapSize=1024"),
             ("VM.flags", "ccstrlist OnError = notify hunter2 {product} {command line}".into(), "OnError"),
             ("Thread.print", "\"pool db://u:hunter2@host\" #5 prio=5".into(), "\" #5 prio=5"),
+            ("Thread.print", "\"Thread-1 for \"hunter2\"\" #5 prio=5".into(), "\"Thread-1…\" #5 prio=5"),
+            (
+                "Thread.print",
+                "\"a\nhunter2\" #5\n  which is held by \"hunter2\"\n\"main\" #1".into(),
+                "\n\"main\" #1",
+            ),
+            ("Thread.print", "\"main\" #1\n\"hunter2".into(), "\"main\" #1"),
         ] {
             let copy = jvm(command, &format!("7:\n{text}\n")).unwrap();
             assert!(copy.starts_with("7:\n") && copy.contains(kept) && !copy.contains("hunter2"), "{copy}");

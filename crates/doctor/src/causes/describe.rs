@@ -202,9 +202,10 @@ fn waiting(holder: &Holder) -> Option<Text> {
     } else {
         "".into()
     };
+    let name = name.as_ref().map_or(String::new(), |name| format!(" \"{name}\""));
     Some(text!(
-        "The queue's thread \"{name}\" {state} in {callers}{more}.",
-        "该队列的线程 \"{name}\" {state}，位于 {callers}{more}。"; state, more
+        "The queue's thread{name} {state} in {callers}{more}.",
+        "该队列的线程{name} {state}，位于 {callers}{more}。"; state, more
     ))
 }
 

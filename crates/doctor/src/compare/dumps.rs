@@ -96,7 +96,7 @@ fn threads(dumps: [&Dump<'_>; 2], comparison: &mut Comparison) {
     for (side, dump) in dumps.into_iter().enumerate() {
         for used in &dump.account.threads {
             let thread = used.thread.and_then(|index| dump.heap.threads.get(index));
-            let Some(name) = thread.and_then(|thread| thread.name.clone()) else { continue };
+            let Some(name) = thread.map(|it| it.name.as_ref().unwrap_or(&it.class).clone()) else { continue };
             let thread = threads.entry(name.clone()).or_insert_with(|| Thread {
                 name,
                 cached_bytes: Pair::default(),

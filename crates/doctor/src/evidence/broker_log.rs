@@ -18,6 +18,7 @@ use super::server_properties::ServerProperties;
 use super::thread_role::ThreadRole;
 use crate::language::text;
 use crate::pattern::pattern;
+use crate::secrets::{REDACTED, thread_name};
 
 const MAX_GROUPS: usize = 256;
 const MAX_THREADS: usize = 32;
@@ -56,7 +57,7 @@ pub struct OutOfMemory {
     pub limit: Option<u64>,
     /// The role of the failing thread, judged by thread name, stack or logger.
     pub role: ThreadRole,
-    /// The names of the threads that failed, as far as the log shows them.
+    /// The known parts of the names of the threads that failed, as far as the log shows them.
     pub threads: Vec<String>,
     /// How often this failure occurred, with the line numbers and times of its first and last occurrence.
     pub(crate) repeats: Repeats,
@@ -312,8 +313,9 @@ fn head(text: &str) -> Head {
     );
     let thread = between(text, "in thread \"", "\"")
         .or_else(|| between(text, "in thread '", "'"))
+        .map(|name| thread_name(name).unwrap_or_else(|| REDACTED.to_owned()))
         .or_else(|| bracketed_thread(text))
-        .or_else(|| Some(excerpt(kafka_thread.find(text)?.as_str())));
+        .or_else(|| thread_name(kafka_thread.find(text)?.as_str()));
     let peer = text
         .split_once(" from /")
         .map(|(_, rest)| excerpt(rest.split([' ', ';', ',']).next().unwrap_or_default()));
@@ -326,27 +328,16 @@ fn head(text: &str) -> Head {
     Head { thread, peer, role }
 }
 
-fn between(text: &str, start: &str, end: &str) -> Option<String> {
+fn between<'t>(text: &'t str, start: &str, end: &str) -> Option<&'t str> {
     let (_, rest) = text.split_once(start)?;
-    Some(rest.split_once(end).map_or(rest, |(name, _)| name).chars().take(256).collect())
+    Some(rest.split_once(end).map_or(rest, |(name, _)| name))
 }
 
 /// Extracts the thread name from a line such as `[data-plane-kafka-network-thread-...] ERROR ...`: a bracket before the
-/// level. A value of the logging context has the same place, so only the usual forms of a thread's name are accepted.
+/// level. A value of the logging context has the same place, so only a bracket with a known name counts.
 fn bracketed_thread(text: &str) -> Option<String> {
-    let is_word = pattern!(r"^[\w.#()-]+(?:[:/=][\w.#()/-]+)*(?: \| [\w.-]+)?$");
-    let is_usual = pattern!(
-        r"^main$|(?i:thread|worker|executor|scheduler|eventloop)\w*(?:[-#]| \||$)|-exec-\d|#\d+-\d+-C-\d|DistributedHerder",
-        r"|^(?:kafka|debezium|remote-log|reactor)-|^qtp\d",
-    );
     let (level_at, _) = level(text)?;
-    text.get(..level_at)?
-        .split('[')
-        .filter_map(|part| part.split_once(']'))
-        .map(|(inside, _)| inside.trim())
-        .filter(|inside| is_word.is_match(inside) && !pattern!(r"^\w+[=:]").is_match(inside))
-        .find(|inside| is_usual.is_match(inside) || ThreadRole::of_name(inside) != ThreadRole::Other)
-        .map(|name| name.chars().take(256).collect())
+    text.get(..level_at)?.split('[').find_map(|part| thread_name(part.split_once(']')?.0.trim()))
 }
 
 impl BrokerLogParser {

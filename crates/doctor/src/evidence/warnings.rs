@@ -1,4 +1,4 @@
-//! Counts a log's warnings and its reports of leaks. A message may quote a record, so reports name only loggers and methods.
+//! Counts a log's warnings and its reports of leaks. A message may quote a record, so reports name only libraries and methods.
 
 use super::broker_log::level;
 use super::clock::date_ms;
@@ -11,15 +11,37 @@ use crate::pattern::{groups, pattern};
 const MAX_WARNINGS: usize = 256;
 /// Warnings are the same if so many of their first words without digits are.
 const WARNING_WORDS: usize = 16;
+/// The packages of the loggers that a report names, each with its library.
+const LIBRARIES: [(&str, &str); 10] = [
+    ("org.apache.kafka.connect.", "Kafka Connect"),
+    ("org.apache.kafka.streams.", "Kafka Streams"),
+    ("org.apache.kafka.", "Kafka"),
+    ("kafka.", "Kafka"),
+    ("io.debezium.", "Debezium"),
+    ("org.springframework.", "Spring"),
+    ("io.netty.", "Netty"),
+    ("io.grpc.", "gRPC"),
+    ("com.zaxxer.hikari.", "HikariCP"),
+    ("org.apache.catalina.", "Tomcat"),
+];
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Warning {
-    pub(crate) logger: Option<String>,
+    /// It is never shown, because the end of a message can have the place and the form of a logger.
+    logger: Option<String>,
     pub(crate) count: u64,
     /// The time of the first one, by the clock of the process that wrote the log.
     pub(crate) first_ms: Option<i64>,
     /// The method that created a leaked object, if the report has a stack.
     pub(crate) method: Option<String>,
+}
+
+impl Warning {
+    /// The library that logged it.
+    pub(crate) fn library(&self) -> Option<&'static str> {
+        let logger = self.logger.as_ref()?;
+        LIBRARIES.into_iter().find(|(package, _)| logger.starts_with(package)).map(|(_, library)| library)
+    }
 }
 
 #[derive(Debug, Default)]

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Model, Text, exact, text};
-use crate::evidence::{OutOfMemory, ThreadRole};
+use crate::evidence::{OutOfMemory, ThreadRole, excerpt};
 use crate::model::owner::is_client;
+use crate::secrets::REDACTED;
 
 /// Counts the failures of the latest date in a user's report, and returns a remark about the failures of earlier dates.
 pub(super) fn tally(model: &Model<'_>, failures: &[(usize, &OutOfMemory)]) -> (u64, Text) {
@@ -30,7 +31,9 @@ pub(super) fn failed_in(model: &Model<'_>, failures: &[(usize, &OutOfMemory)]) -
         .iter()
         .filter_map(|(_, failure)| match &failure.role {
             ThreadRole::Other if is_client(failure) => Some(text!("a Kafka client", "Kafka 客户端")),
-            ThreadRole::Other => failure.threads.first().map(|name| crate::evidence::excerpt(name).into()),
+            ThreadRole::Other => {
+                failure.threads.iter().find(|name| *name != REDACTED).map(|name| excerpt(name).into())
+            }
             role => Some(role.label()),
         })
         .collect();

@@ -1,7 +1,8 @@
 //! Threads that are waiting to reserve direct memory in a thread dump, which shows exhaustion in progress.
 
-use super::{Facts, Finding, Severity, fixes, text};
+use super::{Facts, Finding, Severity, Text, fixes, text};
 use crate::evidence::NativeUse;
+use crate::secrets::thread_name;
 
 /// The maximum number of threads waiting for direct memory that the finding lists.
 const THREADS: usize = 8;
@@ -13,7 +14,8 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
         for thread in print.value.threads.iter().filter(|thread| thread.native_use == NativeUse::Reserving) {
             count += 1;
             if evidence.len() < THREADS {
-                evidence.push(facts.proof(print.file, thread.line, thread.name.clone()));
+                let name = thread_name(&thread.name).map_or(text!("a thread", "一个线程"), Text::verbatim);
+                evidence.push(facts.proof(print.file, thread.line, name));
             }
         }
     }
@@ -43,7 +45,7 @@ mod tests {
 
     fn print(frame: &str) -> String {
         format!(
-            "Full thread dump OpenJDK 64-Bit Server VM (17.0.15+6 mixed mode):\n\n\"a\" #12 prio=5 os_prio=0 tid=0x1 nid=0x1 runnable\n\
+            "Full thread dump OpenJDK 64-Bit Server VM (17.0.15+6 mixed mode):\n\n\"Thread-3 for Bob\" #12 prio=5 os_prio=0 tid=0x1 nid=0x1 runnable\n\
              \x20  java.lang.Thread.State: TIMED_WAITING (sleeping)\n\tat java.lang.Thread.sleep(java.base@17.0.15/Native Method)\n\
              \tat {frame}\n\nJNI global refs: 12, weak refs: 0\n"
         )
@@ -55,7 +57,7 @@ mod tests {
             "waiting-for-direct-memory",
             &[&print("java.nio.Bits.reserveMemory(java.base@17.0.15/Bits.java:170)")],
         );
-        assert_eq!(found.unwrap().evidence[0].says.en, "a");
+        assert_eq!(found.unwrap().evidence[0].says.en, "Thread-3…");
         assert!(
             one(
                 "waiting-for-direct-memory",

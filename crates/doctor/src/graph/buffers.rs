@@ -226,7 +226,8 @@ fn name_by_referrers(
     Ok(())
 }
 
-/// A mapping has no name, but its holder often has a `File`, a `Path`, or an absolute path in a string called `file` or `path`.
+/// A mapping has no name, but its holder often has a `File`, a `Path`, or a string called `file` or `path`. Only the names of
+/// Kafka's indexes are kept, because an application may name a file after its data.
 fn file_name(origin: &Origin, graph: &Graph<'_>, holder: u32) -> io::Result<Option<String>> {
     if holder == ROOT || graph.layout(holder).is_array {
         return Ok(None);
@@ -239,9 +240,9 @@ fn file_name(origin: &Origin, graph: &Graph<'_>, holder: u32) -> io::Result<Opti
         Some((.., bytes)) => Some(printable(&String::from_utf8_lossy(&bytes))),
         None => {
             let string = path.or_else(|| graph.field(holder, "file")).or_else(|| graph.field(holder, "path"));
-            let text = graph.texts(origin, string.as_slice(), MAX_FILE_NAME_BYTES)?.pop().flatten();
-            text.filter(|text| path.is_some() || pattern!(r"^(?:/|[A-Za-z]:\\)").is_match(text))
+            graph.texts(origin, string.as_slice(), MAX_FILE_NAME_BYTES)?.pop().flatten()
         }
     };
-    Ok(name.and_then(|name| readable_name(&name)))
+    let index = pattern!(r"[/\\](?:\d{20}|\d+_[\w-]{22})\.(?:time)?index(?:\.(?:cleaned|swap|deleted))*$");
+    Ok(name.filter(|name| index.is_match(name)).and_then(|name| readable_name(&name)))
 }

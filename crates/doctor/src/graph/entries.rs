@@ -1,6 +1,7 @@
 //! Compares a sample of a holder's entries, whatever their class: what is equal in them, what varies, and how large their arrays are.
 //!
-//! Values are compared by their checksums. The only text that is kept is a metric's name and the ids that [`is_id`] knows.
+//! Values are compared by their checksums. The only text that is kept is a metric's name, the ids that [`is_id`] knows, and
+//! the keys that [`is_known_tag`] knows.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::io;
@@ -10,12 +11,11 @@ use flate2::Crc;
 use super::census::key;
 use super::choice::Choice;
 use super::objects::{Graph, MAX_NAME_BYTES};
-use super::sources::is_id;
+use super::sources::{is_id, is_known_tag};
 use super::tree::{ROOT, Tree};
 use crate::catalog::is_kafka;
 use crate::heap::ids::IdMap;
 use crate::hprof::{Origin, number};
-use crate::pattern::pattern;
 use crate::secrets::readable_name;
 
 const SAMPLE: u64 = 500;
@@ -280,16 +280,18 @@ impl Walk<'_> {
             let (keys, values): (Vec<_>, Vec<_>) =
                 contents.iter().filter(|_| column.is_in_metric).filter_map(pair).unzip();
             for (tag, value) in graph.texts(self.origin, &keys, MAX_NAME_BYTES)?.into_iter().zip(values) {
-                // A key of another form may be the application's data.
-                if let Some(tag) = tag.filter(|tag| pattern!(r"^[a-z][a-zA-Z._-]{0,39}$").is_match(tag)) {
+                if let Some(tag) = tag {
                     found.entry(tag).or_default().push(value);
                 }
             }
             let first = contents.into_iter().find(|object| !graph.layout(*object).is_container);
             found.entry(String::new()).or_default().extend(first.filter(|_| keys.is_empty()));
         }
-        let child = |(tag, objects): (String, _)| Column {
-            path: format!("{}[{tag}]", column.path),
+        let child = |((tag, objects), number): ((String, _), u32)| Column {
+            path: match tag.is_empty() || is_known_tag(&tag) {
+                true => format!("{}[{tag}]", column.path),
+                false => format!("{}[#{number}]", column.path),
+            },
             objects,
             depth: column.depth + 1,
             is_name: is_id(&tag, true),
@@ -298,6 +300,7 @@ impl Walk<'_> {
         Ok(found
             .into_iter()
             .filter(|(_, objects)| 2 * objects.len() >= self.sample.len())
+            .zip(1..)
             .map(child)
             .collect())
     }

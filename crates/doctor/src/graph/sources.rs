@@ -14,7 +14,7 @@ use super::{Source, Sources};
 use crate::catalog::condition::SourceKind;
 use crate::hprof::Origin;
 use crate::pattern::pattern;
-use crate::secrets::readable_name;
+use crate::secrets::{readable_name, thread_name};
 
 /// How many of the largest entries of a collection in a heap dump are examined for a client id, address, topic or group id.
 const SAMPLE: usize = 1_000;
@@ -81,10 +81,38 @@ const TAGS: [(&str, SourceKind); 9] = [
 /// The class that names the metrics of a broker's own registry. It has its tags in the name of its MBean.
 const YAMMER_NAME: &str = "com.yammer.metrics.core.MetricName";
 
+/// The keys of other common tags, in [`letters`]. Their values are never shown.
+const OTHER_TAGS: [&str; 14] = [
+    "uri",
+    "url",
+    "path",
+    "method",
+    "status",
+    "outcome",
+    "exception",
+    "error",
+    "host",
+    "region",
+    "name",
+    "id",
+    "partition",
+    "kafkaversion",
+];
+
+/// A name without the separators and the case in which libraries differ.
+fn letters(name: &str) -> String {
+    name.replace(['.', '_', '-'], "").to_ascii_lowercase()
+}
+
+/// Whether a report may show the key of a metric's tag. An application can make keys from its data.
+pub(super) fn is_known_tag(key: &str) -> bool {
+    let key = letters(key);
+    OTHER_TAGS.contains(&&*key) || TAGS.iter().any(|(tag, _)| letters(tag) == key)
+}
+
 /// Whether a field of one of Kafka's classes, or else a metric's tag, has a known kind of id. An application's
 /// users and addresses may be personal data.
 pub(super) fn is_id(name: &str, is_tag: bool) -> bool {
-    let letters = |name: &str| name.replace(['.', '_', '-'], "").to_lowercase();
     match is_tag {
         true => TAGS.iter().any(|(tag, kind)| {
             letters(tag) == letters(name) && !matches!(kind, SourceKind::Address | SourceKind::User)
@@ -161,7 +189,7 @@ pub(super) fn thread_names(
         slot.map_or(0, |slot| graph.references(*thread)[slot])
     };
     let names = graph.texts(origin, &threads.iter().map(name).collect::<Vec<_>>(), MAX_NAME_BYTES)?;
-    Ok(names.into_iter().map(|name| readable_name(&name?)).collect())
+    Ok(names.into_iter().map(|name| thread_name(&name?)).collect())
 }
 
 /// The sources of a holder's entries and, if those are metrics, the group that most of them are in.

@@ -18,7 +18,7 @@ const MAX_WORKER_OBJECTS: usize = 1_000;
 pub(crate) struct Workers {
     pub(crate) count: usize,
     /// The name of one of them.
-    pub(crate) name: String,
+    pub(crate) name: Option<String>,
     pub(crate) stack: Vec<String>,
 }
 
@@ -69,6 +69,6 @@ pub(super) fn of(
     else {
         return Ok(None);
     };
-    let name = thread_names(origin, graph, &threads[..1])?.pop().flatten().unwrap_or_default();
+    let name = thread_names(origin, graph, &threads[..1])?.pop().flatten();
     Ok(Some(Workers { count: threads.len(), name, stack: methods(classes, stack) }))
 }

@@ -10,6 +10,7 @@ use super::pass::{Outcome, Pass};
 use super::text::{java_name, printable};
 use super::{Allocation, Books, Condition, Handles, Heap, Held, Thread};
 use crate::hprof::Part;
+use crate::secrets::thread_name;
 
 /// The results of the first two passes over a heap dump, which read its classes and its objects.
 pub(super) struct First {
@@ -65,6 +66,7 @@ pub(super) fn assemble(
     ids.sort_unstable();
     let viewed =
         buffers.iter().filter_map(|buffer| if let Role::View { of } = buffer.role { Some(of) } else { None });
+    let names = names.into_iter().map(|(name, class)| (name.as_deref().and_then(thread_name), class));
     let threads = natives.threads.iter().zip(names);
     let heap = Heap {
         condition,

@@ -109,7 +109,7 @@ impl Condition {
 pub struct Thread {
     /// The id of the thread's object.
     pub id: u64,
-    /// The thread's name, if the dump has it.
+    /// The known parts of the thread's name, if it has any; see [`crate::secrets::thread_name`].
     pub name: Option<String>,
     /// The name of the thread's class.
     pub class: String,

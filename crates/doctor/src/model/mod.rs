@@ -275,9 +275,9 @@ impl<'a> Model<'a> {
             .iter()
             .filter(|(key, it)| it.value.count >= MIN_REPEATS && key.contains(words));
         let (_, found) = all.max_by_key(|(_, found)| found.value.count)?;
-        let (logger, count) = (found.value.logger.as_deref(), exact(found.value.count));
-        let logger = logger.map_or("".into(), |name| text!(" of {name}", " {name} 的"));
-        let says = text!("a warning{logger}, {count} times", "出现 {count} 次的{logger}警告"; logger);
+        let (library, count) = (found.value.library(), exact(found.value.count));
+        let library = library.map_or("".into(), |name| text!(" of {name}", " {name} 的"));
+        let says = text!("a warning{library}, {count} times", "出现 {count} 次的{library}警告"; library);
         Some(self.facts.proof(found.file, found.line, says))
     }
 
@@ -285,9 +285,9 @@ impl<'a> Model<'a> {
     pub(crate) fn leak(&self, of_netty: bool) -> Option<(Proof, Option<&str>)> {
         let found = self.details.leaks.get(&of_netty)?;
         let (count, method) = (exact(found.value.count), found.value.method.as_deref());
-        let what = match (of_netty, &found.value.logger) {
+        let what = match (of_netty, found.value.library()) {
             (true, _) => "\"LEAK: ByteBuf.release() was not called\"".into(),
-            (false, Some(logger)) => text!("a leak report of {logger}", "{logger} 的泄漏报告"),
+            (false, Some(library)) => text!("a leak report of {library}", "{library} 的泄漏报告"),
             (false, None) => text!("a leak report", "泄漏报告"),
         };
         let place =

@@ -48,7 +48,8 @@ pub(super) fn largest(facts: &Facts<'_>) -> Check {
         _ => None,
     });
     let (most, thread) = kept.max_by_key(|(capacity, _)| *capacity).unwrap_or((0, None));
-    let name = thread.and_then(|index| dump.heap.threads.get(index)?.name.as_deref()).unwrap_or("?");
+    let thread = thread.and_then(|index| dump.heap.threads.get(index));
+    let name = thread.map_or("?", |thread| thread.name.as_ref().unwrap_or(&thread.class));
     let proven = dump
         .account
         .conclusions

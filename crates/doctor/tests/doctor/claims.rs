@@ -54,12 +54,7 @@ fn another_librarys_leak_report_is_evidence() {
          java.lang.Exception: Apparent connection leak detected\n\tat com.zaxxer.hikari.HikariDataSource.getConnection(H.java:1)\n\
          \tat app.Orders.load(Orders.java:1)\n{ENTRY} ERROR Failed (app.Main)\n{FULL_HEAP}"
     ));
-    assert!(
-        text.contains(
-            "a leak report of com.zaxxer.hikari.pool.ProxyLeakTask (×1) for an object from app.Orders.load"
-        ),
-        "{text}"
-    );
+    assert!(text.contains("a leak report of HikariCP (×1) for an object from app.Orders.load"), "{text}");
     assert!(!text.contains("canary"), "{text}");
 }
 
@@ -99,7 +94,7 @@ fn a_leak_report_joins_only_a_cause_that_is_open() {
 }
 
 #[test]
-fn only_the_jvms_words_and_usual_names_are_quoted() {
+fn only_the_jvms_words_and_known_names_are_quoted() {
     let error = "java.lang.OutOfMemoryError";
     for (log, quoted) in [
         (
@@ -119,6 +114,22 @@ fn only_the_jvms_words_and_usual_names_are_quoted() {
         (
             format!("{ENTRY} WARN Rejected (bob.smith.CANARY5)\n").repeat(200) + FULL_HEAP,
             "a warning, 200 times",
+        ),
+        (format!("{ENTRY} [CANARY-worker-1] [kafka-CANARY] ERROR Failed\n{FULL_HEAP}"), "thread unknown"),
+        (format!("Exception in thread \"CANARY\" {FULL_HEAP}"), "thread unknown"),
+        (format!("{ENTRY} ERROR No key kafka-x-thread-CANARY\n{FULL_HEAP}"), "thread unknown"),
+        (format!("{ENTRY} [pool-1-thread-2-CANARY] ERROR Failed\n{FULL_HEAP}"), "failed in pool-1-thread-2…"),
+        (
+            format!("{ENTRY} WARN Rejected (bob.CANARYSmith)\n").repeat(200) + FULL_HEAP,
+            "a warning, 200 times",
+        ),
+        (
+            format!("{ENTRY} WARN org.apache.kafka.CANARYSmith: rejected\n").repeat(200) + FULL_HEAP,
+            "a warning of Kafka, 200 times",
+        ),
+        (
+            format!("{ENTRY} WARN LEAK: (bob.CANARYSmith)\n{ENTRY} ERROR Failed\n{FULL_HEAP}"),
+            "a leak report (×1)",
         ),
     ] {
         let text = report(&log);

@@ -91,8 +91,8 @@ fn the_most_frequent_warning_before_the_failure_is_counted() {
     let text = report(
         &[&rare, &warn(12, "Slow"), &warn(30, "Lost password=canary"), failure, &warn(99, "Later")].concat(),
     );
-    assert!(text.contains("a warning of x.Sender, 30 times") && !text.contains("Lost"), "{text}");
-    assert!(!report(&(warn(9, "Slow") + failure)).contains("a warning of"));
+    assert!(text.contains("a warning, 30 times") && !text.contains("Lost"), "{text}");
+    assert!(!report(&(warn(9, "Slow") + failure)).contains("a warning,"));
     let text = report(&[&warn(40, "Slow"), &warn(20, "Got error, splitting and retrying"), failure].concat());
     assert!(
         text.contains("fix 1 set batch.size=16384 in the producer") && !text.contains("buffer.memory="),

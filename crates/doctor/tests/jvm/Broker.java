@@ -187,7 +187,7 @@ public class Broker {
         threads.add(blocked);
         // A buffer of the application that only a thread's own variable holds.
         CountDownLatch set = new CountDownLatch(1);
-        threads.add(new KafkaThread("plugin-worker-1", () -> {
+        threads.add(new KafkaThread("pool-9-thread-1", () -> {
             LOCAL.set(ByteBuffer.allocateDirect(4_321));
             set.countDown();
             park();

@@ -105,7 +105,7 @@ impl Jvm {
 
     /// The dump of a failure in `frames`, of which the first has the variable `local`.
     pub(super) fn failed(&mut self, frames: &[(&str, &str)], local: u64) -> Vec<u8> {
-        let name = self.writer.text("jdbc:db?password=canary");
+        let name = self.writer.text("Thread-1 for canary");
         let thread = self.object("java/lang/Thread", &[("name", name)]);
         self.writer.stack(thread, 1, &[&[("java/lang/OutOfMemoryError", "<init>")], frames].concat());
         self.writer.java_frame(local, 1, 1);
@@ -547,7 +547,7 @@ fn the_report_shows_the_failed_thread_and_the_classes() {
     for report in
         [diagnosis.summary_text(Layout::default()), diagnosis.html(bundle.evidence(), &[], Language::English)]
     {
-        for part in ["jdbc:db?password=", "Main.main", "48 more", "100 × byte[]"] {
+        for part in ["Thread-1…", "Main.main", "48 more", "100 × byte[]"] {
             assert!(
                 report.contains(part) && !report.contains("thread unknown") && !report.contains("canary"),
                 "{part}: {report}"

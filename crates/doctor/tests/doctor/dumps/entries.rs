@@ -172,9 +172,9 @@ fn collections_are_not_equal_by_their_first_element() {
 }
 
 #[test]
-fn a_tag_is_named_only_if_its_key_has_the_form_of_one() {
+fn a_tag_is_named_only_if_its_key_is_known() {
     let dump = orders(|jvm, number| {
-        let tags = ["region", "canary@example.com"].map(|key| {
+        let tags = ["region", "canary@example.com", "canary.smith"].map(|key| {
             let (key, value) = (jvm.writer.text(key), jvm.writer.text(&format!("canary-{}", number % 7)));
             jvm.object("io/micrometer/ImmutableTag", &[("key", key), ("value", value)])
         });
@@ -182,5 +182,5 @@ fn a_tag_is_named_only_if_its_key_has_the_form_of_one() {
         let id = jvm.object("io/micrometer/Meter$Id", &[("tags", tags)]);
         jvm.object("io/micrometer/Gauge", &[("id", id), ("samples", samples)])
     });
-    expect(&dump, &["id.tags[region] (7 values)"]);
+    expect(&dump, &["id.tags[region] (7 values)", "id.tags[#1] (7 values)"]);
 }

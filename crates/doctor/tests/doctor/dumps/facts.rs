@@ -217,7 +217,7 @@ fn an_operation_explains_its_bytes_whichever_thread_fails() {
             1,
             false,
             "One record",
-            "Only local variables hold it, in JsonConverter.toConnectData, which ran in the thread \"task-0\".",
+            "Only local variables hold it, in JsonConverter.toConnectData, which ran in the thread \"task-thread-…\".",
         ),
         (3, true, "Several threads", "which ran in 4 threads at once"),
     ] {
@@ -228,7 +228,7 @@ fn an_operation_explains_its_bytes_whichever_thread_fails() {
             jvm.object("json/Node", &[("children", children)])
         };
         for number in 0..others as u32 {
-            let (name, tree) = (jvm.writer.text(&format!("task-{number}")), tree(&mut jvm, 0));
+            let (name, tree) = (jvm.writer.text(&format!("task-thread-canary-{number}")), tree(&mut jvm, 0));
             let thread = jvm.object("java/lang/Thread", &[("name", name)]);
             jvm.writer.stack(thread, 2 + number, &frames);
             jvm.writer.java_frame(tree, 2 + number, 0);

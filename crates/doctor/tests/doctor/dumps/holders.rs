@@ -99,7 +99,7 @@ fn buffers_that_are_read_into_at_once_are_in_flight_in_their_thread() {
             &[if in_variable { item } else { 0 }],
         );
         w.instance(map, "java/lang/ThreadLocal$ThreadLocalMap", &[Value::Ref(table)]);
-        let name = w.text("scattered");
+        let name = w.text("Thread-7");
         w.instance(thread, "java/lang/Thread", &[Value::Ref(name), Value::Ref(map)]);
         w.stack(thread, 77, &[("sun/nio/ch/IOUtil", "read")]);
         if on_stack {
@@ -111,7 +111,7 @@ fn buffers_that_are_read_into_at_once_are_in_flight_in_their_thread() {
             let Held::InFlight(Some(thread), frame) = held(&heap, size) else {
                 panic!("{:?}", held(&heap, size))
             };
-            assert_eq!(heap.threads[*thread].name.as_deref(), Some("scattered"));
+            assert_eq!(heap.threads[*thread].name.as_deref(), Some("Thread-7"));
             let expected = if on_stack { "sun.nio.ch.IOUtil.read" } else { "sun.nio.ch.IOVecWrapper" };
             assert_eq!(frame, expected, "{in_variable} {on_stack}");
         }
@@ -195,6 +195,19 @@ fn what_a_virtual_thread_reads_is_in_flight_in_what_carries_it() {
     let Held::InFlight(Some(index), _) = held(&heap, 9_003) else { panic!("{:?}", held(&heap, 9_003)) };
     assert_eq!(heap.threads[*index].name.as_deref(), Some("ForkJoinPool-1-worker-1"));
     assert_eq!(account.groups[0].name(), "ForkJoinPool-#-worker-#");
+}
+
+#[test]
+fn no_format_has_the_unknown_parts_of_a_threads_name() {
+    let mut broker = Broker::new(8);
+    broker.thread("canary-worker-1", &[9 << 20]);
+    broker.thread("pool-1-thread-2 for canary", &[8 << 20]);
+    let (heap, account) = read(&broker.finish());
+    let groups: Vec<_> = account.groups.iter().map(|group| group.name()).collect();
+    assert_eq!(groups, ["threads of class kafka.KafkaThread", "pool-#-thread-#…"]);
+    assert!(!heap.condition.names_redacted);
+    let all = format!("{heap:?}{account:?}{}{}", super::json(&heap, &account), super::text(&heap, &account));
+    assert!(!all.contains("canary"), "{all}");
 }
 
 #[test]

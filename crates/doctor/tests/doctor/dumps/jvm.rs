@@ -185,7 +185,7 @@ fn check(jvm: &Jvm, heap: &Heap, account: &Account, page_aligned: bool) -> u64 {
         assert!(holder.complete, "{holder:?}");
         let owner = match holder.thread {
             Some(thread) => {
-                assert_eq!(heap.threads[thread].name.as_deref(), Some("plugin-worker-1"));
+                assert_eq!(heap.threads[thread].name.as_deref(), Some("pool-9-thread-1"));
                 "local"
             }
             None => &*holder.owner,

@@ -410,8 +410,8 @@ fn write_the_corpus() {
 }
 
 #[test]
-fn a_mappings_string_is_its_file_name_only_if_it_is_an_absolute_path() {
-    for (text, name) in [(FILE, Some(FILE)), ("the contract of Bob", None)] {
+fn a_mapped_file_is_named_only_if_it_is_an_index_of_kafka() {
+    for (text, name) in [(FILE, Some(FILE)), ("the contract of Bob", None), ("/contracts/Bob.pdf", None)] {
         let mut broker = Broker::new(8);
         let map = broker.map(MAPPED);
         let (file, index) = (broker.w.text(text), broker.w.new_id());
