@@ -78,7 +78,9 @@ pub fn fuzz_bundle(data: &[u8]) {
 fn check_reports(bundle: &Bundle, dumps: &[Dump<'_>], language: Language) {
     let diagnosis = Diagnosis::of(bundle, dumps);
     assert!(diagnosis.headline.cure.as_ref().is_none_or(|cure| diagnosis.fixes.first() == Some(cure)));
-    assert!(diagnosis.fixes.iter().skip(1).is_sorted_by(|one, next| one.frees_bytes >= next.frees_bytes));
+    assert!(
+        diagnosis.fixes.iter().skip(1).is_sorted_by(|one, next| one.effect_bytes() >= next.effect_bytes())
+    );
     let verification =
         diagnosis::verify(bundle, dumps, &verify::Options { since_ms: Some(0), ..Default::default() });
     let side = compare::Side::of(bundle, dumps);

@@ -28,7 +28,7 @@ const MAX_FIXES: usize = 5;
 pub struct Diagnosis {
     /// The summary of what failed and why.
     pub headline: Headline,
-    /// The fixes, each once: the headline's, then the others in order of bytes freed.
+    /// The fixes, each once: the headline's, then the others in order of their effect.
     pub fixes: Vec<Fix>,
     /// All findings, the most severe first.
     pub findings: Vec<Finding>,
@@ -130,8 +130,8 @@ fn fixes(findings: &[Finding]) -> Vec<Fix> {
             remedy.key() != CAPTURE || findings.first().is_some_and(|first| first.remedies.contains(remedy))
         });
     }
-    // Sort the fixes by the bytes that they free. The headline's fix stays first, even if its effect has no figure.
-    fixes.get_mut(1..).unwrap_or_default().sort_by_key(|remedy| Reverse(remedy.frees_bytes));
+    // The headline's fix stays first, even if its effect has no figure.
+    fixes.get_mut(1..).unwrap_or_default().sort_by_key(|remedy| Reverse(remedy.effect_bytes()));
     fixes.truncate(MAX_FIXES);
     fixes
 }

@@ -284,7 +284,7 @@ fn below_one_fetch(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanati
         limit = human(limit); size
     );
     let remedies = fixes::smaller_fetches(model, None).into_iter().chain([raise]);
-    Some(Explanation::new(cause, remedies.map(|remedy| remedy.frees(None)).collect()))
+    Some(Explanation::new(cause, remedies.collect()))
 }
 
 /// The agent, if the allocation that failed was the temporary buffer of a large transfer.
@@ -411,7 +411,7 @@ fn thread_cache(
     }
     // Cap each fix's saving at what emptying the threads' buffer caches frees or, if that is unknown, at the direct memory
     // in use.
-    let most = remedies.first().and_then(|cap| cap.frees_bytes).or(used).unwrap_or(u64::MAX);
+    let most = remedies.first().and_then(Fix::effect_bytes).or(used).unwrap_or(u64::MAX);
     if let Some(plan) = &plan {
         let others = fixes::shrink_plan(model, plan).into_iter().chain(
             POOLS[..2]
@@ -420,21 +420,18 @@ fn thread_cache(
                 .map(|remedy| Reduction { remedy, transfer_bytes: None }),
         );
         remedies.extend(others.map(|Reduction { remedy, transfer_bytes }| {
-            // A limit on transfers frees only the buffers that exceed it.
+            // A limit on transfers avoids only the buffers that exceed it.
             let measured = dump.zip(transfer_bytes).map(|(dump, limit)| above(dump.heap, limit));
-            let frees = remedy.frees_bytes.map(|bytes| bytes.min(most).min(measured.unwrap_or(most)));
-            remedy.frees(frees)
+            let avoided = remedy.avoids_bytes.map(|bytes| bytes.min(most).min(measured.unwrap_or(most)));
+            remedy.avoids(avoided)
         }));
-        remedies.sort_by_key(|remedy| Reverse(remedy.frees_bytes));
-        // A thread's buffer is as large as its own largest transfer, so settings do not say what its removal frees.
-        let removes_threads = |fix: &&mut Fix| fix.changes.iter().any(|(name, _)| name.ends_with(".threads"));
-        remedies.iter_mut().filter(removes_threads).for_each(|fix| fix.frees_bytes = None);
-        if dump.is_none() || facts.assumes_plan() {
-            // The estimates still order the fixes. Only the cap's saving is stated, because the bytes in use bound it.
-            for fix in &mut remedies {
-                let empties = matches!(fix.subject, Some(CACHE_CAP | agent::WINDOW_PROPERTY));
-                fix.frees_bytes = fix.frees_bytes.filter(|_| empties);
-            }
+        remedies.sort_by_key(|remedy| Reverse(remedy.effect_bytes()));
+        // An estimate from settings alone orders these fixes, but must not compete with the figures of other findings.
+        for fix in &mut remedies {
+            let empties = matches!(fix.subject, Some(CACHE_CAP | agent::WINDOW_PROPERTY));
+            let removes_threads = fix.changes.iter().any(|(name, _)| name.ends_with(".threads"));
+            let is_measured = dump.is_some() && !facts.assumes_plan() && !removes_threads;
+            fix.avoids_bytes = fix.avoids_bytes.filter(|_| empties || is_measured);
         }
     }
     // The agent also bounds the transfers that a cap does not.
@@ -551,7 +548,7 @@ fn fewer_threads(
     Some(
         Fix::new(action, false)
             .moves(name, To::Lower)
-            .frees(Some(spare.saturating_mul(requested)))
+            .avoids(Some(spare.saturating_mul(requested)))
             .caution(text!("one dynamic update can at most halve the count", "动态修改每次最多减半")),
     )
 }
@@ -629,11 +626,11 @@ mod tests {
         };
         let cap = |found: &Finding| {
             let cap = |remedy: &&Fix| remedy.action.en.contains("maxCachedBufferSize");
-            found.remedies.iter().find(cap).map(|remedy| remedy.frees_bytes)
+            found.remedies.iter().find(cap).map(|remedy| (remedy.frees_bytes, remedy.avoids_bytes))
         };
         let kept = found(Held::Cached(Some(0)));
         assert!(kept.cause.en.contains("as the heap dump shows"), "{kept:?}");
-        assert_eq!(cap(&kept), Some(Some(2_146_611_245)));
+        assert_eq!(cap(&kept), Some((None, Some(2_146_611_245))));
         let garbage = found(Held::Garbage);
         assert!(garbage.cause.en.contains("per-thread buffer caches are not"), "{garbage:?}");
         assert_eq!(cap(&garbage), None, "what would free nothing is no cure");

@@ -94,7 +94,7 @@ impl Headline {
             .find(|finding| finding.id == "foreign-protocol" && finding.severity == Severity::Critical);
         // A heap dump that names the holder outranks `-XX:+DisableExplicitGC` as the cause, because no garbage collection
         // frees the buffers that threads cache.
-        let is_cached = first.remedies.iter().any(|remedy| remedy.frees_bytes.is_some())
+        let is_cached = first.remedies.iter().any(|remedy| remedy.effect_bytes().is_some())
             || (first.remedies.len() > 1 && !is_unconfirmed(&first.cause));
         foreign
             .or_else(|| {
@@ -160,14 +160,14 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_above_all_cached_buffers_frees_nothing() {
+    fn a_limit_above_all_cached_buffers_has_no_effect() {
         let mut heap = heap(|index| Held::Cached(Some(index)));
         heap.allocations =
             (0..260).map(|index| buffer(8_252_028, Held::Cached(Some(index % 26)), Books::Direct)).collect();
         let found =
             findings_of_dump(&heap, &[FAILURE, "listeners=PLAINTEXT://:9092\nnum.network.threads=26\n"]);
         let limit = found[0].remedies.iter().find(|fix| fix.action.en.contains("socket.request.max.bytes="));
-        assert_eq!(limit.unwrap().frees_bytes, None);
+        assert_eq!(limit.unwrap().effect_bytes(), None);
     }
 
     #[test]

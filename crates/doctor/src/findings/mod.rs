@@ -179,7 +179,8 @@ pub(crate) fn apply_rules<'a>(model: &'a Model<'a>) -> (Vec<Finding>, Option<&'a
         }
     }
     findings.sort_by_key(|finding| {
-        (finding.severity, headline::rank(finding), std::cmp::Reverse(finding.frees_bytes()))
+        let effect_bytes = finding.remedies.iter().filter_map(Fix::effect_bytes).max();
+        (finding.severity, headline::rank(finding), std::cmp::Reverse(effect_bytes))
     });
     if let Some(failure) = findings.first_mut().filter(|first| first.severity != Severity::Note) {
         let is_open = is_open(&failure.cause);

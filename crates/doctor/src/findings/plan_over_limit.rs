@@ -32,8 +32,8 @@ pub(super) fn find(model: &Model<'_>) -> Vec<Finding> {
         .any(|(_, failure)| matches!(Owner::of(failure), Owner::ThreadCache | Owner::Unknown));
     let near = facts.pool_used.as_ref().is_some_and(|pool| pool.value >= limit.value.0 / 10 * 7);
     let mut remedies: Vec<_> = fixes::shrink_plan(model, &plan).into_iter().map(|it| it.remedy).collect();
-    // A worst case shows no use, so nothing is known to be freed.
-    remedies.iter_mut().for_each(|remedy| remedy.frees_bytes = None);
+    // A worst case shows no use, so these fixes must not precede those with a measured effect.
+    remedies.iter_mut().for_each(|remedy| remedy.avoids_bytes = None);
     // A failure under another limit is from an earlier run, and its figures do not apply.
     let current =
         facts.failures(MemoryKind::Direct).filter(|(_, failure)| failure.limit == Some(limit.value.0));

@@ -5,7 +5,7 @@ use super::{
     CAP_BYTES, Dump, Facts, Finding, Fix, Model, Proof, Severity, TRANSFER_BYTES, Text, decode_size, exact,
     human, text,
 };
-use crate::account::{Account, Class, Group};
+use crate::account::{Account, Class, Group, ThreadUse};
 use crate::evidence::ThreadRole;
 use crate::fixes::To;
 use crate::heap::{Books, Heap, Held};
@@ -45,7 +45,7 @@ pub(super) fn outlook(model: &Model<'_>) -> Text {
     }
 }
 
-/// The bytes of the threads' cached buffers that are larger than `cap`, which a cap of that size would free.
+/// The bytes of the threads' cached buffers that are larger than `cap`, which a cap of that size would avoid.
 pub(super) fn above(heap: &Heap, cap: u64) -> u64 {
     heap.allocations
         .iter()
@@ -300,11 +300,8 @@ fn remedies(model: &Model<'_>, heap: &Heap, account: &Account) -> Vec<Fix> {
                 true,
             )
             .sets("fetch.max.bytes", size)
-            .frees(Some(reads))
-            .caution(text!(
-                "a larger first batch is still returned whole; consumers of tiered data need more fetches",
-                "首个批次若更大仍会整批返回；读取分层数据的消费者要用更多次拉取"
-            )),
+            .avoids(Some(reads))
+            .caution(crate::fixes::cost_of_smaller_reads()),
         );
     }
     let requests = beyond(&[ThreadRole::Network, ThreadRole::RequestHandler]);
@@ -314,21 +311,23 @@ fn remedies(model: &Model<'_>, heap: &Heap, account: &Account) -> Vec<Fix> {
         // largest request.
         let cached = network.map(|group| group.spread.max).max().filter(|_| reads == 0);
         let largest = facts.largest_request().or(cached.filter(|size| decode_size(*size).is_none()));
-        remedies.push(crate::fixes::limit_requests(model, size, largest).frees(Some(requests)));
+        remedies.push(crate::fixes::limit_requests(model, size, largest).avoids(Some(requests)));
     }
-    let pools = account.groups.iter().filter(|group| group.spread.count > 1 && group.spread.sum >= CAP_BYTES);
-    remedies.extend(pools.take(3).filter_map(|group| fewer_threads(facts, heap, group)));
+    let is_large = |(_, group): &(usize, &Group)| group.spread.count > 1 && group.spread.sum >= CAP_BYTES;
+    let pools = account.groups.iter().enumerate().filter(is_large);
+    remedies.extend(pools.take(3).filter_map(|(index, _)| fewer_threads(facts, heap, account, index)));
     remedies.extend(fewer_listeners(facts, account));
     remedies
 }
 
-/// Recommends halving a pool of threads.
-fn fewer_threads(facts: &Facts<'_>, heap: &Heap, group: &Group) -> Option<Fix> {
+/// Recommends halving the pool of threads that is the group with this `index`.
+fn fewer_threads(facts: &Facts<'_>, heap: &Heap, account: &Account, index: usize) -> Option<Fix> {
+    let group = &account.groups[index];
     let [property, _] = group.role.settings()?;
     let (name, threads) = (group.label(), group.threads);
-    // The operator cannot choose which threads end when a thread pool is halved, so estimate the saving as half of the
-    // pool's buffer memory.
-    let half = group.spread.sum / 2;
+    // The operator cannot choose which threads end. At best, they are those that hold the most.
+    let largest = account.threads.iter().filter(|used| used.group == index);
+    let half = largest.take(threads.div_ceil(2) as usize).map(ThreadUse::bytes).sum();
     // The remote log reader pool can be resized without a restart only in later Kafka releases. The other thread pools
     // always can.
     let is_fixed = group.role == ThreadRole::RemoteLogReader;
@@ -445,12 +444,27 @@ mod tests {
             .iter()
             .find(|remedy| remedy.action.en.contains("socket.request.max.bytes"))
             .unwrap();
-        assert_eq!(lower.frees_bytes, Some(4 * (79_159_409 - (16 << 20)) + 79_159_345 - (16 << 20)));
+        assert_eq!(lower.avoids_bytes, Some(4 * (79_159_409 - (16 << 20)) + 79_159_345 - (16 << 20)));
         assert!(found.remedies.iter().any(|remedy| remedy.frees_bytes == Some(2 * 79_159_409)));
         assert!(
             !found.remedies.iter().any(|remedy| remedy.action.en.contains("listener")),
             "there is but one"
         );
+    }
+
+    #[test]
+    fn a_limit_frees_nothing_and_half_of_a_pool_frees_at_most_its_largest_buffers() {
+        let names = [0, 1, 2, 3].map(|index| format!("{NETWORK}{index}"));
+        let sizes = [20, 160, 30, 70].map(|mib| mib << 20);
+        let mut threads: Vec<_> = names.iter().map(String::as_str).zip(sizes).collect();
+        threads.push(("remote-log-reader0", 50 << 20));
+        let found = one(&heap(&threads, 400 << 20), &[]).unwrap();
+        let frees =
+            |words: &str| found.remedies.iter().find(|it| it.action.en.contains(words)).unwrap().frees_bytes;
+        for limit in ["jdk.nio.maxCachedBufferSize=", "socket.request.max.bytes=", "fetch.max.bytes="] {
+            assert_eq!(frees(limit), None, "{limit}");
+        }
+        assert_eq!((frees("attach"), frees("halve")), (Some(330 << 20), Some(230 << 20)));
     }
 
     #[test]
@@ -510,7 +524,7 @@ mod tests {
         assert!(halve.needs_restart, "Kafka 3.9 does not change it while it runs: {halve:?}");
         let lower =
             found.remedies.iter().find(|remedy| remedy.action.en.contains("fetch.max.bytes")).unwrap();
-        assert_eq!(lower.frees_bytes, Some(10 * (57_669_856 - (16 << 20))));
+        assert_eq!(lower.avoids_bytes, Some(10 * (57_669_856 - (16 << 20))));
         let other = one(&heap(&threads, 1 << 30), &["fetch.max.bytes=104857600\n"]).unwrap();
         assert!(!other.cause.en.contains("remote-log reader"), "{other:?}");
     }

@@ -18,7 +18,7 @@ use crate::model::{Facts, Model, Transfers, option_size};
 const DEFAULT_READERS: u64 = 10;
 /// Up to this size, the direct memory that all transfers need is better allowed than reduced.
 const SMALL_DEMAND_BYTES: u64 = 256 << 20;
-/// The recommended value of `jdk.nio.maxCachedBufferSize`. It is small enough to free nearly all cached memory, and large
+/// The recommended value of `jdk.nio.maxCachedBufferSize`. It is small enough to avoid nearly all cached memory, and large
 /// enough to keep the buffers of ordinary requests.
 pub(crate) const CAP_BYTES: u64 = 1 << 20;
 /// The recommended size limit for requests and fetches, which is still generous.
@@ -34,11 +34,11 @@ pub(super) const MAX_PLACES: usize = 3;
 
 /// The fixes for the buffers that threads cache. The agent precedes the cap, which makes large transfers expensive. If the
 /// agent's window is on, neither is needed.
-pub(crate) fn empty_caches(model: &Model<'_>, frees: Option<u64>) -> Vec<Fix> {
+pub(crate) fn empty_caches(model: &Model<'_>, cached: Option<u64>) -> Vec<Fix> {
     let Some(agent) = attach_agent(model) else { return Vec::new() };
     let action = text!("start the JVM with -D{CACHE_CAP}={CAP_BYTES}", "以 -D{CACHE_CAP}={CAP_BYTES} 启动");
     let cap = Fix::new(action, true).sets(CACHE_CAP, CAP_BYTES).caution(cost_of_capping());
-    vec![agent.frees(frees), cap.frees(frees)]
+    vec![if agent.needs_restart { agent.avoids(cached) } else { agent.frees(cached) }, cap.avoids(cached)]
 }
 
 /// The limit that holds the transfers of all clients' threads, if they exceed the present one but are small.
@@ -69,6 +69,14 @@ pub(crate) fn cost_of_capping() -> Text {
          socket.receive.buffer.bytes=1048576, which lowers that cost; use plain digits, because the JDK silently ignores 1m",
         "更大的缓冲区用完即释放，但传输中的峰值不变；大请求可能因此停滞：79 MiB 的批次会耗用数倍以上的 CPU 时间，\
          设置 socket.receive.buffer.bytes=1048576 只能降低这一开销；必须写纯数字，写成 1m 会被静默忽略"
+    )
+}
+
+/// The caution for a lower `fetch.max.bytes` of a broker.
+pub(crate) fn cost_of_smaller_reads() -> Text {
+    text!(
+        "a larger first batch is still returned whole; consumers of tiered data need more fetches",
+        "首个批次若更大仍会整批返回；读取分层数据的消费者要用更多次拉取"
     )
 }
 
@@ -284,10 +292,10 @@ fn fewer_readers(model: &Model<'_>, plan: &JvmPlan, readers: &JvmTerm) -> Fix {
     } else {
         (text!("set {name}={fewer}{now}", "设置 {name}={fewer}{now}"; now), To::Value(fewer))
     };
-    let frees = readers.threads.saturating_sub(fewer).saturating_mul(readers.each_bytes);
+    let avoided = readers.threads.saturating_sub(fewer).saturating_mul(readers.each_bytes);
     Fix::new(action, true)
         .moves(name, to)
-        .frees(Some(frees))
+        .avoids(Some(avoided))
         .caution(text!("consumers of tiered data wait longer", "读取分层数据的消费者要等更久"))
 }
 
@@ -323,7 +331,8 @@ pub(crate) fn shrink_plan(model: &Model<'_>, plan: &JvmPlan) -> Vec<Reduction> {
                 true,
             )
             .sets("fetch.max.bytes", TRANSFER_BYTES)
-            .frees(Some(saved(ThreadRole::RemoteLogReader, TRANSFER_BYTES))),
+            .avoids(Some(saved(ThreadRole::RemoteLogReader, TRANSFER_BYTES)))
+            .caution(cost_of_smaller_reads()),
         );
     }
     let now = facts.setting(REQUEST_SIZE);
@@ -331,13 +340,13 @@ pub(crate) fn shrink_plan(model: &Model<'_>, plan: &JvmPlan) -> Vec<Reduction> {
         .safe_request_bytes()
         .filter(|safe| *safe < now && !facts.assumes_plan())
         .unwrap_or(TRANSFER_BYTES);
-    let freed = saved(ThreadRole::Network, size).saturating_add(saved(ThreadRole::RequestHandler, size));
+    let avoided = saved(ThreadRole::Network, size).saturating_add(saved(ThreadRole::RequestHandler, size));
     add(
         Some(size),
-        limit_requests(model, size, facts.largest_request()).frees((size < now).then_some(freed)),
+        limit_requests(model, size, facts.largest_request()).avoids((size < now).then_some(avoided)),
     );
-    reductions.retain(|it| it.remedy.frees_bytes.is_some());
-    reductions.sort_by_key(|it| std::cmp::Reverse(it.remedy.frees_bytes));
+    reductions.retain(|it| it.remedy.avoids_bytes.is_some());
+    reductions.sort_by_key(|it| std::cmp::Reverse(it.remedy.avoids_bytes));
     reductions
 }
 

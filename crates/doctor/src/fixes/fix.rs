@@ -27,8 +27,12 @@ pub(crate) struct Prediction {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fix {
     pub action: Text,
-    /// The most bytes that the fix frees, if that can be computed.
+    /// The most bytes that the fix frees, if that can be computed. Only a collection, the agent's attach and the end of a thread
+    /// free a buffer.
     pub frees_bytes: Option<u64>,
+    /// An estimate of the bytes that a limit keeps from being cached again. It only orders the fixes: the JDK and Kafka read
+    /// such a limit at startup, and a cached buffer never shrinks.
+    pub(crate) avoids_bytes: Option<u64>,
     pub needs_restart: bool,
     /// The fix's limitations or risks.
     pub(crate) caution: Option<Text>,
@@ -49,6 +53,7 @@ impl Fix {
         Self {
             action,
             frees_bytes: None,
+            avoids_bytes: None,
             needs_restart,
             caution: None,
             subject: None,
@@ -62,6 +67,15 @@ impl Fix {
 
     pub(crate) fn frees(self, bytes: Option<u64>) -> Self {
         Self { frees_bytes: bytes.filter(|bytes| *bytes > 0), ..self }
+    }
+
+    pub(crate) fn avoids(self, bytes: Option<u64>) -> Self {
+        Self { avoids_bytes: bytes.filter(|bytes| *bytes > 0), ..self }
+    }
+
+    /// The figure by which fixes are ordered.
+    pub(crate) fn effect_bytes(&self) -> Option<u64> {
+        self.frees_bytes.or(self.avoids_bytes)
     }
 
     pub(crate) fn caution(self, caution: Text) -> Self {

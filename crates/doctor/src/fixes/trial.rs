@@ -30,7 +30,7 @@ pub(crate) fn passed(model: &Model<'_>, fixes: Vec<Fix>) -> Vec<Fix> {
 /// capture comes first unless there is one.
 pub(crate) fn without_proof(model: &Model<'_>, fixes: &mut Vec<Fix>, is_perishable: bool) {
     for fix in fixes.iter_mut() {
-        (fix.frees_bytes, fix.prediction) = (None, None);
+        (fix.frees_bytes, fix.avoids_bytes, fix.prediction) = (None, None, None);
     }
     if is_perishable && model.facts.dumps.is_empty() && model.facts.evidence.class_histograms.is_empty() {
         fixes.retain(|fix| fix.subject != Some(CAPTURE));
@@ -83,7 +83,7 @@ fn size_threads(model: &Model<'_>, fix: &mut Fix) -> Option<()> {
     let (now, percent) = (model.facts.setting(name), load.idle_percent);
     let needed = load.needed_threads(now).max(fix.value(name).unwrap_or(0));
     if to != To::Value(needed) {
-        fix.frees_bytes = None;
+        (fix.frees_bytes, fix.avoids_bytes) = (None, None);
     }
     // Kafka rejects a dynamic update to less than half of the present threads.
     fix.needs_restart |= needed < now / 2;

@@ -238,9 +238,9 @@ fn the_report_comes_to_the_conclusions_of_the_incident() {
         ),
         "{says:?}"
     );
-    // The fixes must say how much a cap on cached buffers frees, and how much halving the remote log readers frees.
+    // The fixes must say how much the agent frees, and the most that halving the remote log readers frees.
     let frees: Vec<_> = kept.remedies.iter().filter_map(|remedy| remedy.frees_bytes).collect();
-    assert!(frees.contains(&(11_534_092_301 / 2)), "{frees:?}");
+    assert!(frees.contains(&readers()[100..].iter().sum()), "{frees:?}");
     assert!(frees[0] > 17_000_000_000, "{frees:?}");
     // No fix may claim to free more than the direct pool holds.
     let most = findings.iter().map(weir_doctor::findings::Finding::frees_bytes).max().unwrap();
