@@ -303,6 +303,24 @@ fn a_producers_buffer_allows_for_its_overhead_and_holds_a_batch() {
 }
 
 #[test]
+fn producers_get_a_size_for_the_agent_unless_the_flags_have_one() {
+    let dump = producer(4 * MIB, "16384");
+    for (options, is_advised) in
+        [("", true), ("=memory=auto", true), ("=memory=off", true), ("=memory=2MiB", false)]
+    {
+        let (diagnosis, _) = diagnose(&dump, &format!("java -javaagent:weir-agent.jar{options} app.Main\n"));
+        let fixes: Vec<_> =
+            diagnosis.fixes.iter().filter(|fix| fix.action.en.contains("weir-agent.jar")).collect();
+        let actions: Vec<_> = fixes.iter().map(|fix| (&*fix.action.en, fix.frees_bytes)).collect();
+        // That is a quarter of the heap.
+        let advice = is_advised.then_some(("start the JVM with -javaagent:weir-agent.jar=memory=1MiB", None));
+        assert_eq!(actions, advice.as_slice(), "{options}");
+        assert_eq!(format!("{fixes:?}").contains("send blocks for up to max.block.ms"), is_advised);
+        assert!(why_and_fix(&diagnosis).1.starts_with("set buffer.memory="), "{diagnosis:?}");
+    }
+}
+
+#[test]
 fn the_deprecated_size_of_the_streams_cache_counts_unless_the_new_one_is_set() {
     for (size, now) in [("10485760", "(now 500000000)"), ("7000000", "(now 7000000)")] {
         let mut jvm = Jvm::with_heap(MIB);
