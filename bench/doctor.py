@@ -261,7 +261,7 @@ def main():
     wanted = options.only or KINDS
     dump = options.dump.resolve() if options.dump else None if set(wanted) <= {"holders", "buffers", "log"} else make_dump("heap")
 
-    # With this log the doctor analyzes a direct memory failure, for which it seeks only the holders of buffers.
+    # With this log the doctor analyzes a direct memory failure. The threads' caches explain it, so the short report needs no graph.
     failure = WORK / "failure.log"
     failure.write_text("java.lang.OutOfMemoryError: Direct buffer memory\n")
     rows, wrong, report, comparisons = [("input", "who", "wall s", "CPU s", "peak RssAnon MiB")], [], {}, []

@@ -119,7 +119,7 @@ fn check_page(page: &str) {
 /// A heap dump, plain or gzip: read, accounted for and reported. The sums must agree with each other, whatever it is.
 pub fn fuzz_heap_dump(data: &[u8]) {
     let Ok(origin) = Origin::of_bytes(Path::new("fuzz"), data) else { return };
-    let options = Options { threads: 1, limit_bytes: 1 << 20 };
+    let options = Options { threads: 1, limit_bytes: 1 << 20, is_brief: false };
     let Ok((heap, used)) = crate::graph::read(&origin, &options, |_, _| true, &Progress::default(), &|_| ())
     else {
         return;

@@ -251,7 +251,9 @@ pub fn read(
     let (mut heap, handles) = Heap::read(origin, &header, options, progress).map_err(failed)?;
     let (failed_thread, is_broker) = failure::glance(origin, &header).map_err(failed)?;
     let wants_holders = failed_thread.is_some() || is_wanted(&heap, is_broker);
-    let found = match heap.objects > 0 && (wants_holders || !handles.of_allocations.is_empty()) {
+    let is_skipped = options.is_brief && !wants_holders && heap.is_explained_by_caches();
+    let found = match heap.objects > 0 && !is_skipped && (wants_holders || !handles.of_allocations.is_empty())
+    {
         true => {
             find((origin, &header), &mut heap, Job { failed_thread, handles, wants_holders }, progress, tell)
         }
@@ -260,7 +262,9 @@ pub fn read(
     let path = plain(&origin.path.display().to_string());
     let found = found.unwrap_or_else(|error| Err(error.to_string().into()));
     let found = found.map_err(|why| text!("cannot find what holds the heap in {path}: {why}", "无法确定 {path} 中是谁占用堆：{why}"; why));
-    heap.condition.no_graph = found.as_ref().err().inspect(|why| tell(why)).cloned();
+    let skipped =
+        is_skipped.then(|| text!("only --verbose searches for them", "只有 --verbose 才会查找它们"));
+    heap.condition.no_graph = found.as_ref().err().inspect(|why| tell(why)).cloned().or(skipped);
     (heap.condition.passes, heap.condition.bytes_read) = (progress.now().0 - first_pass, origin.bytes_read());
     heap.set_aside_unheld();
     let used = found.transpose().filter(|_| wants_holders).map(|holders| HeapUse {

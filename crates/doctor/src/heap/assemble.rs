@@ -4,18 +4,20 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use super::classes::Classes;
-use super::collect::VirtualThreads;
+use super::collect::{Span, VirtualThreads};
 use super::natives::{Natives, Role};
 use super::pass::{Outcome, Pass};
 use super::text::{java_name, printable};
-use super::{Allocation, Books, Condition, Handles, Heap, Held, Thread};
+use super::{Allocation, Books, Condition, Handles, Heap, Held, Holder, Thread};
 use crate::hprof::Part;
 use crate::secrets::thread_name;
+
+const IMAGE_OWNER: &str = "jdk.internal.jimage.BasicImageReader.memoryMap";
 
 /// The results of the first two passes over a heap dump, which read its classes and its objects.
 pub(super) struct First {
     pub(super) classes: Classes,
-    pub(super) parts: Vec<Part>,
+    pub(super) parts: Vec<(Part, Span)>,
     pub(super) outcome: Outcome,
     /// The ids of the threads that are GC roots.
     pub(super) thread_roots: Vec<u64>,
@@ -123,8 +125,11 @@ fn allocations(
             None if books == Books::None && bytes == 0 => continue,
             None => {
                 let ids = [buffer.id].into_iter().chain(natives.views.of(buffer.id)).chain([buffer.session]);
-                handles.extend(ids.filter(|id| *id != 0).map(|id| (allocations.len(), id)));
-                Held::Unknown
+                handles.extend(ids.clone().filter(|id| *id != 0).map(|id| (allocations.len(), id)));
+                match ids.into_iter().any(|id| natives.images.contains(&id)) {
+                    true => Held::Objects(Holder { owner: IMAGE_OWNER.into(), ..Holder::default() }),
+                    false => Held::Unknown,
+                }
             }
         };
         let name = || printable(&java_name(classes.known_name(buffer.class as usize))).into();

@@ -46,6 +46,8 @@ pub(crate) enum Kind {
     /// The list of cleanup actions that an arena runs when it is closed.
     ResourceList,
     ResourceCleanup,
+    /// The reader of the JDK's class image.
+    ImageReader,
     /// A counter object that a static field refers to.
     Counter,
 }
@@ -71,6 +73,8 @@ const SYMBOLS: &[&str] = &[
     "sun/nio/ch/Util",
     "jdk/internal/misc/VM",
     "sun/misc/VM",
+    "jdk/internal/jimage/BasicImageReader",
+    "memoryMap",
     "name",
     "threadLocals",
     "inheritableThreadLocals",
@@ -249,6 +253,7 @@ impl Classes {
                 "java/lang/BaseVirtualThread" | "java/lang/VirtualThread" => return Kind::VirtualThread,
                 "java/lang/Thread" => return Kind::Thread,
                 "java/nio/Buffer" if name.starts_with("java/nio/Direct") => return Kind::Direct,
+                "jdk/internal/jimage/BasicImageReader" => return Kind::ImageReader,
                 "jdk/internal/foreign/NativeMemorySegmentImpl" => return Kind::Segment,
                 "jdk/internal/foreign/MemorySessionImpl" => return Kind::Session,
                 "jdk/internal/foreign/MemorySessionImpl$ResourceList" => return Kind::ResourceList,

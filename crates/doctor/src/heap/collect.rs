@@ -4,7 +4,7 @@
 
 use std::collections::HashSet;
 
-use crate::hprof::{ClassDump, FieldType, Reading, Root, Visitor, number};
+use crate::hprof::{ClassDump, FieldType, Part, Place, Reading, Root, Visitor, number};
 
 use super::classes::{Classes, Kind};
 
@@ -59,6 +59,33 @@ impl VirtualThreads {
     }
 }
 
+/// The lowest and the highest id of the objects and symbols in a part of the dump. Most collectors write objects in the order of
+/// their addresses, so a later pass for a few objects can skip nearly all parts.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Span {
+    lowest: u64,
+    highest: u64,
+}
+
+impl Span {
+    pub(crate) const EMPTY: Self = Self { lowest: u64::MAX, highest: 0 };
+
+    #[inline(always)]
+    fn add(&mut self, id: u64) {
+        *self = self.with(Self { lowest: id, highest: id });
+    }
+
+    #[inline(always)]
+    fn with(self, other: Self) -> Self {
+        Self { lowest: self.lowest.min(other.lowest), highest: self.highest.max(other.highest) }
+    }
+
+    /// Whether it includes one of these sorted ids.
+    pub(crate) fn has_any(self, ids: &[u64]) -> bool {
+        ids.get(ids.partition_point(|id| *id < self.lowest)).is_some_and(|id| *id <= self.highest)
+    }
+}
+
 /// The maximum size of one buffer of kept objects' bytes, because offsets into it have 32 bits.
 const MAX_ARENA: usize = u32::MAX as usize;
 
@@ -70,6 +97,10 @@ pub(crate) struct Collector<'a> {
     limit_bytes: usize,
     objects: Vec<Object>,
     arena: Vec<u8>,
+    parts: &'a [Part],
+    /// The index and the span of the part that is being read, and those of the earlier ones.
+    current: (usize, Span),
+    spans: Vec<(usize, Span)>,
     pub(crate) thread_roots: Vec<u64>,
     pub(crate) virtual_threads: VirtualThreads,
     pub(crate) object_count: u64,
@@ -84,6 +115,7 @@ impl<'a> Collector<'a> {
     pub(crate) fn new(
         classes: &'a Classes,
         counters: &'a HashSet<u64>,
+        parts: &'a [Part],
         id_bytes: usize,
         limit_bytes: usize,
     ) -> Self {
@@ -94,6 +126,9 @@ impl<'a> Collector<'a> {
             limit_bytes: limit_bytes.min(MAX_ARENA),
             objects: Vec::new(),
             arena: Vec::new(),
+            parts,
+            current: (0, Span::EMPTY),
+            spans: Vec::new(),
             thread_roots: Vec::new(),
             virtual_threads: VirtualThreads::default(),
             object_count: 0,
@@ -101,6 +136,19 @@ impl<'a> Collector<'a> {
             late_classes: false,
             overflow: false,
         }
+    }
+
+    /// Widens the `spans` of the parts by what this collector has read.
+    pub(crate) fn add_spans(&self, spans: &mut [Span]) {
+        for &(part, span) in self.spans.iter().chain([&self.current]) {
+            spans[part] = spans[part].with(span);
+        }
+    }
+
+    #[inline(always)]
+    fn count(&mut self, id: u64) {
+        self.object_count += 1;
+        self.current.1.add(id);
     }
 
     fn keep(&mut self, at: u64, id: u64, class: usize, kind: Kind, bytes: &[u8]) -> bool {
@@ -124,6 +172,18 @@ impl<'a> Collector<'a> {
 }
 
 impl Visitor for Collector<'_> {
+    fn boundary(&mut self, place: Place) {
+        // The last part has no end.
+        let part = self.parts.partition_point(|part| part.end <= place.at).min(self.parts.len() - 1);
+        if part != self.current.0 {
+            self.spans.push(std::mem::replace(&mut self.current, (part, Span::EMPTY)));
+        }
+    }
+
+    fn utf8(&mut self, id: u64, _bytes: &[u8]) {
+        self.current.1.add(id);
+    }
+
     fn root(&mut self, _at: u64, id: u64, root: Root) {
         self.roots += 1;
         if matches!(root, Root::Thread { .. }) && self.thread_roots.len() < MAX_THREAD_ROOTS {
@@ -137,7 +197,7 @@ impl Visitor for Collector<'_> {
 
     #[inline(always)]
     fn instance(&mut self, at: u64, id: u64, class: u64, fields: &[u8]) {
-        self.object_count += 1;
+        self.count(id);
         let classes = self.classes;
         let Some((index, kind)) = classes.kind(class) else { return };
         match kind {
@@ -152,7 +212,7 @@ impl Visitor for Collector<'_> {
 
     #[inline(always)]
     fn object_array(&mut self, at: u64, id: u64, class: u64, _count: u32) -> Reading {
-        self.object_count += 1;
+        self.count(id);
         let kind = self
             .classes
             .kind(class)
@@ -178,8 +238,8 @@ impl Visitor for Collector<'_> {
     }
 
     #[inline(always)]
-    fn primitive_array(&mut self, _at: u64, _id: u64, _kind: FieldType, _count: u32) -> Reading {
-        self.object_count += 1;
+    fn primitive_array(&mut self, _at: u64, id: u64, _kind: FieldType, _count: u32) -> Reading {
+        self.count(id);
         Reading::Skip
     }
 }

@@ -31,11 +31,13 @@ pub struct Options {
     /// The most bytes of relevant objects (threads and buffers) that are kept. Beyond this, the result is
     /// marked as incomplete.
     pub limit_bytes: usize,
+    /// Whether only the verdict is wanted. The holders of buffers are then not sought if they cannot change it.
+    pub is_brief: bool,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { threads: 0, limit_bytes: 256 << 20 }
+        Self { threads: 0, limit_bytes: 256 << 20, is_brief: false }
     }
 }
 
@@ -80,7 +82,7 @@ pub struct Condition {
     pub overflow: bool,
     /// Whether classes came after objects in the file, which costs an extra pass.
     pub late_classes: bool,
-    /// Why the holders of the buffers could not be searched for, if they could not.
+    /// Why the holders of the buffers were not searched for, if they were not.
     pub(crate) no_graph: Option<Text>,
     /// The number of passes over the dump or its object graph.
     pub(crate) passes: usize,
@@ -237,6 +239,19 @@ pub struct Heap {
 }
 
 impl Heap {
+    /// Whether the buffers that still lack a holder have under a tenth of the limit, and of what threads cache. No finding then
+    /// names their holder, and the caches have most of the memory.
+    pub(crate) fn is_explained_by_caches(&self) -> bool {
+        let sum = |is_counted: fn(&Held) -> bool| -> u64 {
+            let counted =
+                self.allocations.iter().filter(|it| it.books != Books::Mapped && is_counted(&it.held));
+            counted.map(|it| it.bytes).sum()
+        };
+        let cached_bytes = sum(|held| matches!(held, Held::Cached(_)));
+        let other_bytes = sum(|held| matches!(held, Held::Unknown | Held::Garbage));
+        self.statics.max_direct_bytes.is_some_and(|limit| other_bytes < limit.min(cached_bytes) / 10)
+    }
+
     /// Moves the unreachable buffers without a cleaner from the allocations to [`Self::unheld`].
     pub(crate) fn set_aside_unheld(&mut self) {
         let is_unheld = |it: &mut Allocation| {

@@ -112,6 +112,8 @@ pub(crate) struct Natives {
     pub(crate) views: Views,
     /// For each cached buffer's id, the index of the thread that caches it, if that thread was found.
     pub(crate) cached: HashMap<u64, Option<u32>>,
+    /// The ids of the buffers through which the JDK reads its class image.
+    pub(crate) images: HashSet<u64>,
     /// The number of temporary buffer caches whose thread was not found.
     pub(crate) lost_caches: u64,
     pub(crate) cache_count: u64,
@@ -277,6 +279,8 @@ impl Natives {
             let Cleaning { size, capacity, address, mapped, .. } = cleaning;
             natives.orphans.push(Orphan { cleaner: object.id, size, capacity, address, mapped });
         }
+        let image = |object| reader.reference(object, "jdk/internal/jimage/BasicImageReader", "memoryMap");
+        natives.images = objects.of(Kind::ImageReader).map(image).filter(|id| *id != 0).collect();
         natives.read_threads(&reader);
         natives.read_statics(&reader);
         natives

@@ -5,7 +5,7 @@ use std::io;
 
 use super::assemble::{First, assemble};
 use super::classes::Classes;
-use super::collect::{Collector, Objects, VirtualThreads};
+use super::collect::{Collector, Objects, Span, VirtualThreads};
 use super::natives::Natives;
 use super::pass::{Pass, Progress};
 use super::text::thread_names;
@@ -57,11 +57,13 @@ fn read_objects(pass: &Pass<'_>, options: &Options, stop_at_objects: bool) -> io
     let parts = split(pass.origin, begin, classes.place, PART_BYTES)?;
     let limit_bytes = options.limit_bytes / pass.threads;
     let (collectors, outcome) =
-        pass.run(&parts, || Collector::new(&classes, &counters, id_bytes, limit_bytes))?;
+        pass.run(&parts, || Collector::new(&classes, &counters, &parts, id_bytes, limit_bytes))?;
     let (mut objects, mut thread_roots, mut virtual_threads) =
         (Objects::default(), Vec::new(), VirtualThreads::default());
     let (mut object_count, mut roots, mut overflow, mut late) = (0, 0, classes.overflow, false);
+    let mut spans = vec![Span::EMPTY; parts.len()];
     for mut collector in collectors {
+        collector.add_spans(&mut spans);
         objects.take(&mut collector);
         thread_roots.append(&mut collector.thread_roots);
         virtual_threads.add(&mut collector.virtual_threads);
@@ -71,6 +73,7 @@ fn read_objects(pass: &Pass<'_>, options: &Options, stop_at_objects: bool) -> io
         late |= collector.late_classes;
     }
     objects.index();
+    let parts = parts.into_iter().zip(spans).collect();
     Ok((
         First { classes, parts, outcome, thread_roots, virtual_threads, object_count, roots, overflow, late },
         objects,

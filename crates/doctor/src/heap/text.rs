@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use std::io;
 
 use super::classes::Classes;
+use super::collect::Span;
 use super::ids::IdMap;
 use super::natives::ThreadObject;
 use super::pass::Pass;
@@ -18,7 +19,6 @@ const MAX_NAME_BYTES: usize = 512;
 /// Keeps the beginning of the wanted objects and symbols, by id.
 struct Lookup<'a> {
     wanted: &'a IdMap,
-    symbols: &'a IdMap,
     found: HashMap<u64, Found>,
     names: HashMap<u64, String>,
     array: u64,
@@ -32,7 +32,7 @@ enum Found {
 
 impl Visitor for Lookup<'_> {
     fn utf8(&mut self, id: u64, bytes: &[u8]) {
-        if self.symbols.get(id).is_some() {
+        if self.wanted.get(id).is_some() {
             self.names
                 .insert(id, printable(&String::from_utf8_lossy(&bytes[..bytes.len().min(MAX_NAME_BYTES)])));
         }
@@ -64,19 +64,15 @@ impl Visitor for Lookup<'_> {
 }
 
 /// The name of each thread, unless the dump is redacted, and the name of its class. One pass reads the strings, and another
-/// their characters.
+/// their characters. Both read only the parts that may have them.
 pub(super) fn thread_names(
     pass: &Pass<'_>,
-    parts: &[Part],
+    parts: &[(Part, Span)],
     classes: &Classes,
     threads: &[ThreadObject],
 ) -> io::Result<Vec<(Option<String>, String)>> {
     let symbol = |thread: &ThreadObject| classes.list[thread.class as usize].name;
-    let (mut wanted, mut symbols) = (IdMap::default(), IdMap::default());
-    for thread in threads {
-        wanted.insert(thread.name, 0);
-        symbols.insert(symbol(thread), 0);
-    }
+    let mut ids: Vec<_> = threads.iter().flat_map(|thread| [thread.name, symbol(thread)]).collect();
     let (mut found, mut names) = (HashMap::new(), HashMap::new());
     let value = |found: &Found, name| match found {
         Found::Instance(class, fields) => {
@@ -85,22 +81,17 @@ pub(super) fn thread_names(
         Found::Array(..) => None,
     };
     for _ in 0..2 {
-        let make = || Lookup {
-            wanted: &wanted,
-            symbols: &symbols,
-            found: HashMap::new(),
-            names: HashMap::new(),
-            array: 0,
-        };
-        for lookup in pass.run(parts, make)?.0 {
+        ids.sort_unstable();
+        let mut wanted = IdMap::default();
+        ids.iter().for_each(|id| wanted.insert(*id, 0));
+        let parts: Vec<_> =
+            parts.iter().filter(|(_, span)| span.has_any(&ids)).map(|(part, _)| *part).collect();
+        let make = || Lookup { wanted: &wanted, found: HashMap::new(), names: HashMap::new(), array: 0 };
+        for lookup in pass.run(&parts, make)?.0 {
             found.extend(lookup.found);
             names.extend(lookup.names);
         }
-        wanted = IdMap::default();
-        found
-            .values()
-            .filter_map(|string| value(string, "value"))
-            .for_each(|id| wanted.insert(id.cast_unsigned(), 0));
+        ids = found.values().filter_map(|string| value(string, "value")).map(i64::cast_unsigned).collect();
     }
     let name = |thread: &ThreadObject| {
         let string = found.get(&thread.name)?;

@@ -7,6 +7,7 @@ use serde_json::json;
 use weir_doctor::compare::{Growth, Side, compare, comparison_html, comparison_json, comparison_text};
 use weir_doctor::evidence::Scope;
 use weir_doctor::findings::evidence_text;
+use weir_doctor::heap::Options;
 
 use super::output::{Format, Output};
 use super::read::Input;
@@ -20,7 +21,9 @@ pub(super) fn run(
     holders: Scope,
     output: &Output,
 ) -> Result<ExitCode, String> {
-    let read = |path: &PathBuf| Input::read(std::slice::from_ref(path), &output.files(), holders);
+    let read = |path: &PathBuf| {
+        Input::read(std::slice::from_ref(path), &output.files(), holders, &Options::default())
+    };
     let (before, after) = (read(before)?, read(after)?);
     let comparison =
         compare(&Side::of(&before.bundle, &before.dumps()), &Side::of(&after.bundle, &after.dumps()));

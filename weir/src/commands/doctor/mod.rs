@@ -15,10 +15,11 @@ use std::process::ExitCode;
 use clap::error::ErrorKind;
 use clap::{ArgGroup, Args, CommandFactory, Subcommand};
 use weir_doctor::evidence::Scope;
+use weir_doctor::heap::Options;
 
 use crate::allocator;
+use output::{Format, Output, can_be_written, folder_of};
 pub(crate) use output::{Lang, layout};
-use output::{Output, can_be_written, folder_of};
 use read::Input;
 
 /// Arguments of `weir doctor`.
@@ -87,8 +88,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, String> {
     if let [before, after] = arguments.compare.as_slice() {
         return compare::run(before, after, holders, output);
     }
-    let input =
-        Input::read(&arguments.paths, &to_write, if arguments.verify { Scope::Failures } else { holders })?;
+    let is_brief = matches!(output.format, Format::Text) && !arguments.verbose && !arguments.verify;
+    let scope = if arguments.verify { Scope::Failures } else { holders };
+    let input = Input::read(&arguments.paths, &to_write, scope, &Options { is_brief, ..Options::default() })?;
     if let Some(file) = &arguments.alerts {
         alerts::write(&input, file, arguments.criteria.limit, output)?;
         if arguments.paths.is_empty() {

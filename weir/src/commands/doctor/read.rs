@@ -35,7 +35,12 @@ impl Input {
     /// Reads the evidence in files and folders. A heap dump that cannot be read is left out; see [`Self::verdict`]. It
     /// refuses evidence that is also one of the output files `to_write`, which would overwrite it. `holders` selects the
     /// dumps in which to find what holds the heap.
-    pub(super) fn read(paths: &[PathBuf], to_write: &[&Path], holders: Scope) -> Result<Self, String> {
+    pub(super) fn read(
+        paths: &[PathBuf],
+        to_write: &[&Path],
+        holders: Scope,
+        options: &Options,
+    ) -> Result<Self, String> {
         let mut bundle = Bundle::collect(paths).map_err(|error| error.to_string())?;
         if let Some(target) = to_write.iter().find(|file| bundle.was_read_from(file)) {
             return Err(format!("{} is an input file and will not be overwritten", target.display()));
@@ -43,7 +48,7 @@ impl Input {
         let files = bundle.evidence().files.iter().enumerate();
         let dumps: Vec<_> =
             files.filter(|(_, file)| file.kinds == [FileKind::HeapDump]).map(|(index, _)| index).collect();
-        let heaps = dumps.into_iter().filter_map(|index| read(&mut bundle, index, holders));
+        let heaps = dumps.into_iter().filter_map(|index| read(&mut bundle, index, holders, options));
         let dumps = heaps.map(|heap| ReadDump { account: Account::of(&heap), heap }).collect();
         Ok(Self { bundle, dumps })
     }
@@ -82,7 +87,7 @@ impl Input {
 }
 
 /// Reads a dump, with a bar on a terminal if it is a large one.
-fn read(bundle: &mut Bundle, index: usize, holders: Scope) -> Option<Heap> {
+fn read(bundle: &mut Bundle, index: usize, holders: Scope, options: &Options) -> Option<Heap> {
     let file = &bundle.evidence().path(index).to_path_buf();
     let progress = Progress::default();
     let large = std::fs::metadata(file).is_ok_and(|metadata| metadata.len() >= BAR_FROM);
@@ -93,7 +98,7 @@ fn read(bundle: &mut Bundle, index: usize, holders: Scope) -> Option<Heap> {
         if !bar.is_hidden() {
             scope.spawn(|| show(file, &bar, &progress, &done));
         }
-        let heap = bundle.read_dump(index, &Options::default(), holders, &progress, &tell);
+        let heap = bundle.read_dump(index, options, holders, &progress, &tell);
         done.store(true, Ordering::Release);
         heap
     })

@@ -211,6 +211,28 @@ fn no_format_has_the_unknown_parts_of_a_threads_name() {
 }
 
 #[test]
+fn the_names_of_threads_are_read_only_from_the_parts_that_have_them() {
+    const ARRAY_BYTES: u32 = 8 << 10;
+    let mut broker = Broker::new(8);
+    for number in 0..2 {
+        for _ in 0..4_000 {
+            let (id, count) = (broker.w.new_id(), ARRAY_BYTES.to_be_bytes().to_vec());
+            let parts =
+                [vec![0x23], broker.w.id(id), vec![0; 4], count, vec![8], vec![0; ARRAY_BYTES as usize]];
+            broker.w.objects.push(parts.concat());
+        }
+        broker.thread(&format!("Thread-{number}"), &[4_096]);
+    }
+    let dump = broker.finish().finish(Shape { segment: Some(100), ..Shape::JDK_17 });
+    let origin = Origin::of_bytes(Path::new("dump"), &dump).unwrap();
+    let heap = crate::read_native(&origin, &Options::default()).unwrap();
+    let names: Vec<_> = heap.threads.iter().filter_map(|thread| thread.name.as_deref()).collect();
+    assert_eq!(names, ["Thread-0", "Thread-1"]);
+    let bytes_read = super::json(&heap, &Account::of(&heap))["dump"]["bytes_read"].as_u64().unwrap();
+    assert!(bytes_read < 2 * dump.len() as u64, "{bytes_read} of {}", dump.len());
+}
+
+#[test]
 fn a_dump_without_stacks_proves_no_garbage() {
     let mut w = broker(8);
     w.roots.clear();

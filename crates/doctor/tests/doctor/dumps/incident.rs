@@ -4,17 +4,20 @@
 //! a SASL listener, 40 request handlers, 76 replica fetchers. A request of 77,908,729 bytes met 44,944,733 bytes that were
 //! left. The written report summed the readers of its re-check up to "5.77 GiB", which are GB.
 
+use std::cell::Cell;
 use std::path::Path;
 
 use weir_doctor::account::{Account, Class};
 use weir_doctor::diagnosis::Diagnosis;
-use weir_doctor::evidence::Bundle;
+use weir_doctor::evidence::{Bundle, Scope};
 use weir_doctor::findings::{Finding, Severity};
 use weir_doctor::format::human;
-use weir_doctor::heap::{Heap, Options};
+use weir_doctor::heap::{Heap, Options, Progress};
 use weir_doctor::hprof::Origin;
 use weir_doctor::jvm_plan::{JvmInputs, jvm_plan};
+use weir_doctor::language::Text;
 use weir_doctor::model::Dump;
+use weir_doctor::terminal::Layout;
 
 use super::writer::{Bits, Broker, Shape, Value};
 
@@ -270,6 +273,43 @@ fn the_report_comes_to_the_conclusions_of_the_incident() {
         "cached-buffer-setting-ignored",
     ] {
         assert!(findings.iter().all(|finding| finding.id != absent), "{absent}: {findings:#?}");
+    }
+}
+
+/// The short report of a dump and the incident's log, and whether it took a graph.
+fn short_report(dump: &[u8], is_brief: bool) -> (String, bool) {
+    let files =
+        [("heap.hprof", dump), ("server.log", LOG.as_bytes()), ("server.properties", PROPERTIES.as_bytes())];
+    let (mut bundle, has_graph) = (Bundle::of_readers(files), Cell::new(false));
+    let options = Options { is_brief, ..Options::default() };
+    let tell = |text: &Text| has_graph.set(text.en.contains("the graph of"));
+    let heap = bundle.read_dump(0, &options, Scope::Relevant, &Progress::default(), &tell).unwrap();
+    let dump = Dump { path: Path::new("heap.hprof"), heap: &heap, account: &Account::of(&heap) };
+    (Diagnosis::of(&bundle, &[dump]).brief_text(Layout::default()), has_graph.get())
+}
+
+#[test]
+fn the_short_report_of_the_incident_needs_no_graph() {
+    let dump = dump(&readers());
+    let [(brief, has_graph), (whole, had_graph)] =
+        [true, false].map(|is_brief| short_report(&dump, is_brief));
+    assert!(!has_graph && had_graph && brief.contains("Threads cache 15.95 GiB"), "{brief}");
+    assert_eq!(brief, whole);
+}
+
+#[test]
+fn the_short_report_needs_the_graph_if_objects_other_than_the_jdks_image_hold_much() {
+    for (class, needs_graph) in [("app/Pool", true), ("jdk/internal/jimage/BasicImageReader", false)] {
+        let mut broker = Broker::new(8);
+        broker.thread("remote-log-reader0", &[100 << 20]);
+        let buffer = broker.buffer(140 << 20);
+        broker.w.class(class, "java/lang/Object", &[("memoryMap", 2)], &[]);
+        let holder = broker.w.new_id();
+        broker.w.instance(holder, class, &[Value::Ref(buffer)]);
+        broker.w.sticky(holder);
+        broker.bits.limit = 256 << 20;
+        let (text, has_graph) = short_report(&broker.finish().finish(Shape::JDK_17), true);
+        assert_eq!((has_graph, text.contains("app.Pool.memoryMap")), (needs_graph, needs_graph), "{text}");
     }
 }
 
