@@ -56,13 +56,13 @@ def run(day: Day, kind: str, jar: Path) -> Service:
         node = cluster[SUBJECT]
         node.properties |= {"log.cleaner.dedupe.buffer.size": host.cleaner_mib * MIB}
         collector = brokers.JVM_PERFORMANCE if host.collector == "G1" else [f"-XX:+Use{host.collector}GC"]
-        node.java_options = [*collector, *(it for it in jvm.quick(KAFKA_3) if not it.endswith("GC")), *OUT_OF_MEMORY]
+        node.java_options = [*collector, *(it for it in jvm.quick(KAFKA_3) if not it.endswith("GC")), *OUT_OF_MEMORY, f"-Xlog:gc:file={gc_log}"]
         if options is not None and host.starts_with_agent:
             node.java_options.append(f"-javaagent:{jar}={options}".removesuffix("="))
         cluster.add_broker(WEIR)
 
     with tempfile.TemporaryDirectory(prefix="weir-overloaded-") as scratch:
-        test = kit.Test(None, scratch, {})
+        test, gc_log = kit.Test(None, scratch, {}), Path(scratch, "gc.log")
         # The peer reports it when the subject exits.
         test.expect_errors("")
         with Cluster(test, [JVM], KAFKA_3, controllers=0, properties=HARM_PROPERTIES, heap=f"{host.heap_mib}m", prepare=prepare) as cluster:
@@ -70,6 +70,7 @@ def run(day: Day, kind: str, jar: Path) -> Service:
             service = asyncio.run(Run(day, cluster, jar, options).serve())
             service.log += cluster[SUBJECT].tail(LOG_LINES)
             cluster[SUBJECT].kill()
+        service.full_collections = dict(Counter(re.findall(r"Pause Full \((.*)\) \d+M->", gc_log.read_text())))
     service.cpu_s = sum(os.times()[:4])
     return service
 

@@ -69,6 +69,8 @@ class Service:
     # The rest is evidence, and no part of the verdict.
     seconds: dict[str, float] = field(default_factory=dict)
     retries: dict[str, dict[str, int]] = field(default_factory=dict)
+    # By the JVM's name of their cause. The run itself inspects the heap twice.
+    full_collections: dict[str, int] = field(default_factory=dict)
     state_share: float = 0
     cpu_s: float = 0
     log: str = ""
