@@ -11,7 +11,7 @@ use weir_protocol::messages::ErrorCode;
 use weir_protocol::wire::Uuid;
 
 use super::records::{self, Change};
-use super::state::combine;
+use super::state::{combine, combine_into};
 use super::{ShareKey, ShareState};
 use crate::charge;
 use crate::command::{Append, AppendId, CoordinatorRecord, Token};
@@ -142,7 +142,8 @@ impl ShareShard {
         self.last_offset = offset;
         match change {
             Change::Snapshot(state, epoch, initial_offset) => {
-                let entry = self.put(&key, state);
+                let batches = combine(&state.batches, state.start_offset);
+                let entry = self.put(&key, ShareState { batches, ..state });
                 entry.initial_offset = initial_offset;
                 (entry.snapshot_epoch, entry.snapshot_offset, entry.updates) = (epoch, offset, 0);
             }
@@ -451,6 +452,6 @@ fn merged(known: &ShareState, update: &ShareState) -> ShareState {
         leader_epoch: known.leader_epoch.max(update.leader_epoch),
         start_offset,
         delivery_complete_count: update.delivery_complete_count,
-        batches: combine(known.batches.iter().chain(&update.batches), start_offset),
+        batches: combine_into(&known.batches, &update.batches, start_offset),
     }
 }

@@ -173,3 +173,22 @@ pub(super) fn combine<'a>(
     combined.shrink_to_fit();
     combined
 }
+
+/// Like [`combine`] of both lists, if `known` is a result of that function. It reads only the batches that `update` overlaps or
+/// adjoins, and copies the others.
+pub(super) fn combine_into(
+    known: &[StateBatch],
+    update: &[StateBatch],
+    start_offset: i64,
+) -> Vec<StateBatch> {
+    let known = &known[known.partition_point(|it| it.last_offset < start_offset)..];
+    let first = update.iter().map(|it| it.first_offset.saturating_sub(1)).min().unwrap_or(i64::MAX);
+    let last = update.iter().map(|it| it.last_offset.saturating_add(1)).max().unwrap_or(i64::MIN);
+    let (before, rest) = known.split_at(known.partition_point(|it| it.last_offset < first));
+    let (touched, after) = rest.split_at(rest.partition_point(|it| it.first_offset <= last));
+    let mut combined = [before, &combine(touched.iter().chain(update), start_offset), after].concat();
+    if let Some(batch) = combined.first_mut() {
+        batch.first_offset = batch.first_offset.max(start_offset);
+    }
+    combined
+}

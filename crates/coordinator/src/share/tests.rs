@@ -6,7 +6,7 @@ use std::sync::Arc;
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::wire::Uuid;
 
-use super::state::combine;
+use super::state::{combine, combine_into};
 use super::*;
 use crate::scarce_memory::ScarceMemory;
 use crate::{AppendError, CoordinatorRecord, GroupMemory, Growth, Token, Usage};
@@ -95,6 +95,12 @@ fn combined_batches_have_the_highest_rank_of_each_offset() {
         };
         let batches: Vec<StateBatch> = (0..count).map(batch).collect();
         let combined = combine(&batches, start);
+        let (known, update) = batches.split_at(rng.usize(..=count));
+        assert_eq!(
+            combine_into(&combine(known, rng.i64(-1..=start)), update, start),
+            combined,
+            "{batches:?}"
+        );
         assert!(combined.windows(2).all(|pair| pair[0].last_offset < pair[1].first_offset));
         for offset in 0..31 {
             let rank = |all: &[StateBatch]| {
