@@ -148,9 +148,8 @@ impl Shared {
     /// the partitions.
     pub(super) fn expired(&self) -> End {
         tracing::warn!(group = ?self.settings.group_id, "no response from the coordinator within the session timeout");
-        // Look the coordinator up again. The exception is a language binding's consumer whose coordinator was reachable but
-        // refused its heartbeats: it keeps that coordinator, as librdkafka does.
-        if !self.is_hosted() || self.coordinator.failure().is_some() {
+        // Like librdkafka, keep a coordinator that was reachable but refused the heartbeats.
+        if self.coordinator.failure().is_some() {
             self.coordinator.forget();
         }
         End::Lost

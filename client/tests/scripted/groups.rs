@@ -159,27 +159,20 @@ async fn a_coordinator_that_hangs_during_a_join_is_replaced() {
 }
 
 #[tokio::test]
-async fn partitions_are_lost_when_the_session_expires() {
-    let cluster = cluster();
-    let mut member = joined(&cluster, &[SHORT_SESSION, "auto.commit.interval.ms=600000"]).await;
-    cluster.intercept(ApiKey::Heartbeat, |_| Action::Stall);
-    cluster.intercept(ApiKey::JoinGroup, |_| Action::Close);
-    member.until("the partitions are lost", |member| member.consumer.assignment().is_empty()).await;
-    assert_eq!(member.events().last(), Some(&(Lost, 2)));
-    let error = member.consumer.commit_offsets(&offsets(1)).await.unwrap_err();
-    assert!(matches!(error, Error::CommitFailed { code: None, .. }), "{error}");
-    assert_eq!(cluster.count(ApiKey::OffsetCommit), 0);
-    cluster.clear_hooks();
-    member.until("it reads the records again", |member| member.records.len() >= 8).await;
-}
-
-#[tokio::test]
-async fn partitions_are_lost_when_a_cooperative_member_cannot_join_for_a_session() {
-    let cluster = cluster();
-    let mut member = joined(&cluster, &[SHORT_SESSION, COOPERATIVE]).await;
-    cluster.intercept(ApiKey::JoinGroup, |_| Action::Close);
-    cluster.group("g", |group| group.is_rebalancing = true);
-    member.until("the partitions are lost", |member| member.events().last() == Some(&(Lost, 2))).await;
+async fn a_member_keeps_reading_while_its_coordinator_is_silent() {
+    for is_rebalancing in [false, true] {
+        let cluster = cluster();
+        let mut member = joined(&cluster, &[SHORT_SESSION, COOPERATIVE]).await;
+        cluster.intercept(ApiKey::JoinGroup, |_| Action::Close);
+        match is_rebalancing {
+            true => cluster.group("g", |group| group.is_rebalancing = true),
+            false => cluster.intercept(ApiKey::Heartbeat, |_| Action::Stall),
+        }
+        member.poll_for(Duration::from_secs(4)).await;
+        cluster.append("t", 0, batch(Codec::None, [b"c"]));
+        member.until("it reads the new record", |member| member.records.len() == 5).await;
+        assert_eq!(member.events(), [(Assigned, 2)]);
+    }
 }
 
 #[tokio::test]
