@@ -242,6 +242,11 @@ def move_beside_other_partitions(test, cluster):
     tool("--execute", "--throttle", 1024)
     wait_until(lambda: (idle, leaders) in throttles(cluster, idle), "the throttles of Kafka's tool")
     reassign("cancel", plan)
+    # Kafka's tool has not noted the earlier rates, and the permanent throttle of `limited` needs one on its brokers.
+    check("brokers 1,3 keep rates" in reassign.stderr, reassign.stderr)
+    wait_throttles(permanent | {(str(node), name): "1024" for node in (1, 3) for name in (rate, rate.replace("leader", "follower"))})
+    for node in (1, 3):
+        Command(cluster, "config")("alter", "--broker", node, "--delete-config", f"{rate},{rate.replace('leader', 'follower')}")
     wait_throttles(permanent)
     cluster.wait_partition(topic, 0, lambda it: it["replicas"] == [1], "the old replicas")
 
