@@ -209,12 +209,17 @@ impl Request {
     /// Moves the request's memory to the `waiting` budget before a long wait, so that other requests can use the memory it
     /// held. If that budget is full, this returns false at once and the request must not wait. Call it at most once.
     pub(crate) fn may_wait(&mut self) -> bool {
-        let bytes = self.lease.bytes().saturating_sub(self.spare as u64);
         let holder = Holder::new(self.api.name(), self.connection.id);
-        let Ok(lease) = self.broker.memory.budgets.waiting.try_lease(bytes, holder) else { return false };
-        self.lease = lease;
-        self.spare = 0;
+        let Ok(lease) = self.broker.memory.budgets.waiting.try_lease(self.used_bytes(), holder) else {
+            return false;
+        };
+        (self.lease, self.work, self.spare) = (lease, None, 0);
         true
+    }
+
+    /// The memory of the decoded request and of its work.
+    fn used_bytes(&self) -> u64 {
+        self.lease.bytes().saturating_sub(self.spare as u64) + self.work.as_ref().map_or(0, Lease::bytes)
     }
 
     /// Whether the sockets are full, and later requests are queued behind this one. A long poll then ends early, because
@@ -254,8 +259,7 @@ impl Request {
         {
             return true;
         }
-        let own = self.lease.bytes().saturating_sub(self.spare as u64);
-        let bytes = own + self.work.as_ref().map_or(0, Lease::bytes) + PEER_WAIT_BYTES;
+        let bytes = self.used_bytes() + PEER_WAIT_BYTES;
         let holder = Holder::new(self.api.name(), self.connection.id);
         let Ok(lease) = waiting.try_lease(bytes, holder).or_else(|_| markers.try_lease(bytes, holder)) else {
             let what = format_args!("no memory to delay a {} request", self.api.name());
