@@ -25,7 +25,7 @@ const THREAD_NAMES: &str = concat!(
     r"|reactor-http-(?:nio|epoll)-%|vert\.x-(?:eventloop|worker)-thread-%)|KafkaListenerEndpointContainer#%-%-C-%",
     // A broker's.
     r"|(?:(?:data|control)-plane-)?kafka-(?:request-handler(?:-%)?|socket-acceptor",
-    r"|network-thread(?:-%(?:-ListenerName\([\w-]{1,64}\)-(?:SASL_)?(?:PLAINTEXT|SSL)(?:-%)?)?)?)",
+    r"|network-thread(?:-%(?:-ListenerName\([\w.-]{1,64}\)-(?:SASL_)?(?:PLAINTEXT|SSL)(?:-%)?)?)?)",
     r"|kafka-(?:log-cleaner-thread|scheduler)(?:-%)?|(?:kafka-(?:%-)?)?raft-io-thread|remote-log-reader(?:-?%)?",
     r"|(?:ReplicaFetcher|ReplicaAlterLogDirs|ConsumerFetcher)Thread(?:-%){0,2}|kafka-rlm-(?:copy-|expiration-|follower-)?thread-pool",
     r"|(?:group|share)-coordinator-event-processor-%|group-metadata-manager-%|ExpirationReaper",

@@ -66,11 +66,23 @@ fn flags(line: &str) -> Option<String> {
 /// A thread dump with only the known parts of the threads' names, which are all that it has in quotes. A name may contain
 /// quotes and line breaks.
 fn threads(mut text: &str) -> String {
+    /// What HotSpot prints after a name: in a thread's header, and in the report of a deadlock.
+    const AFTER_NAME: [&str; 10] = [
+        " #",
+        " os_prio=",
+        " prio=",
+        " daemon prio=",
+        ":\n  waiting ",
+        ":\n\t",
+        "\n\"",
+        "\n\n\"",
+        "\n\nJava stack ",
+        "\nJava stack ",
+    ];
     let mut out = String::new();
     while let Some((before, rest)) = text.split_once('"') {
-        let first = rest.find('"').unwrap_or(rest.len());
-        let line_end = rest[first..].find('\n').map_or(rest.len(), |length| first + length);
-        let end = rest[..line_end].rfind('"').unwrap_or(rest.len());
+        let ends_name = |at: &usize| AFTER_NAME.iter().any(|it| rest[at + 1..].starts_with(it));
+        let end = rest.match_indices('"').map(|(at, _)| at).find(ends_name).unwrap_or(rest.len());
         out.extend([before, "\"", thread_name(&rest[..end]).as_deref().unwrap_or(REDACTED), "\""]);
         text = rest.get(end + 1..).unwrap_or_default();
     }
@@ -192,6 +204,11 @@ mod tests {
                 "Thread.print",
                 "\"a\nhunter2\" #5\n  which is held by \"hunter2\"\n\"main\" #1".into(),
                 "\n\"main\" #1",
+            ),
+            (
+                "Thread.print",
+                "\"job \"a\"\nkey=hunter2\" #5\n\tat x\n\n\"main\" #1".into(),
+                "#5\n\tat x\n\n\"main\" #1",
             ),
             ("Thread.print", "\"main\" #1\n\"hunter2".into(), "\"main\" #1"),
         ] {
