@@ -36,7 +36,7 @@ FIRST_STRANDING = 600
 ORACLE_S = 30
 # A client that waits at a deposed leader gets no error, and notices the new one only with its periodic refresh.
 COMMON = {"metadata.max.age.ms": 10_000}
-TIMEOUTS = {"request.timeout.ms": 5000}
+TIMEOUTS, RDKAFKA_TIMEOUTS = {"request.timeout.ms": 5000}, {"socket.timeout.ms": 5000}
 CONSUMER = {"auto.offset.reset": "earliest", "isolation.level": "read_committed"}
 
 
@@ -162,11 +162,12 @@ class Programs:
 
         self.oracle = consumer("kafka", ["java", *java, "both"], TIMEOUTS)
         rdkafka_peer = [brokers.ROOT / "tests/client/rdkafka_peer.py", "consume"]
-        self.librdkafka = consumer("librdkafka", [sys.executable, *rdkafka_peer], {"socket.timeout.ms": 5000})
+        self.librdkafka = consumer("librdkafka", [sys.executable, *rdkafka_peer], RDKAFKA_TIMEOUTS)
+        self.python = consumer("python", [*python, *rdkafka_peer], RDKAFKA_TIMEOUTS)
         self.consumers = [
             consumer("rust", [peer, "consume"], TIMEOUTS),
             consumer("java", ["java", f"-javaagent:{java_package.assemble()}", *java, "consume"], TIMEOUTS),
-            consumer("python", [*python, *rdkafka_peer], {"socket.timeout.ms": 5000})]
+            self.python]
         self.oracle_writer = Writer(self.oracle, self, is_checked=False)
         self.writer = Writer(start("writer", [peer, "write"], TIMEOUTS), self)
         transactional = {"transactional.id": "program", "transaction.timeout.ms": 10_000, "delivery.timeout.ms": 10_000, "default.api.timeout.ms": 10_000}
@@ -190,8 +191,10 @@ class Programs:
     def _keep_up(self, since_s: float, when: str, may_lack_coordinator: bool = False) -> None:
         """Whatever Kafka's client has achieved by now, weir's must achieve too."""
         places, written = self.oracle.places(), [index for index, at in self.oracle_writer.written_s.items() if at >= since_s]
-        # The Python consumer replaces librdkafka's, which gives its partitions up if its coordinator is silent for a session.
-        due = dict.fromkeys(self.consumers, places) | ({self.consumers[2]: places & self.librdkafka.places()} if may_lack_coordinator else {})
+        due = dict.fromkeys(self.consumers, places)
+        if may_lack_coordinator:
+            # The Python consumer replaces librdkafka's, which gives its partitions up if its coordinator is silent for a session.
+            due[self.python] = places & self.librdkafka.places()
 
         def stalls() -> list[str]:
             self.check_alive()
