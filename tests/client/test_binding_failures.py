@@ -80,8 +80,9 @@ class Episodes:
         with self.cluster.outage():
             self.do("idle", 0.5)
             self.do(*self.rng.choice([("commit", SHORT), ("commit_offset", SHORT)]))
-            self.do("idle", 2)
-            self.calls(("commit", SHORT), ("committed", SHORT))
+            # librdkafka now gives its partitions up. Like Java's, our Python consumer does so when the coordinator has said so.
+            self.do("idle", 2, only=JAVA)
+            self.calls(("commit", SHORT), ("committed", SHORT), only=JAVA)
         self.do("read", ALL)
         self.continues()
 

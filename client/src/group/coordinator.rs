@@ -111,15 +111,6 @@ impl Coordinator {
     }
 }
 
-/// Whether `error` says that the group has no working coordinator. No other member can be given this member's partitions then, and
-/// the next coordinator starts all sessions anew, so such a response extends the session.
-pub(super) fn is_unattended(error: &Error) -> bool {
-    matches!(
-        error.code(),
-        Some(ErrorCode::COORDINATOR_NOT_AVAILABLE | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
-    )
-}
-
 fn hint(code: ErrorCode) -> Option<&'static str> {
     Some(match code {
         ErrorCode::INCONSISTENT_GROUP_PROTOCOL => {

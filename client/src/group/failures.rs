@@ -23,17 +23,6 @@ impl Shared {
         self.settings.hosting.as_ref().is_some_and(|hosting| hosting.follows_java)
     }
 
-    /// Whether the member keeps its partitions after a whole session timeout without a response from the coordinator. Like
-    /// Java's consumer, it finds the coordinator again, and gives the partitions up only when the coordinator tells it to. Only a
-    /// consumer that replaces librdkafka's gives them up by itself.
-    pub(super) fn outlives_session(&self) -> bool {
-        let outlives = !self.is_hosted() || self.follows_java();
-        if outlives {
-            self.coordinator.forget();
-        }
-        outlives
-    }
-
     /// Tells the application of a failure that a retry is unlikely to fix. Java's consumer does so after each attempt.
     pub(super) fn report_failure(&self, error: Error) {
         match self.follows_java() {

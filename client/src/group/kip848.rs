@@ -16,7 +16,6 @@ use weir_protocol::messages::{
 };
 use weir_protocol::wire::Uuid;
 
-use super::coordinator::is_unattended;
 use super::failures::is_failed_login;
 use super::heartbeats::Heartbeats;
 use super::shared::{End, Partitions, Shared};
@@ -117,7 +116,7 @@ fn resolve(target: &BTreeSet<PartitionId>, held: Option<&Assignment>, topics: &m
     assignment
 }
 
-/// Joins, and sends heartbeats until the membership ends.
+/// Joins, and sends heartbeats until the membership ends. After a session without a response, it looks for the coordinator again.
 async fn beat(
     shared: Arc<Shared>,
     mut status: watch::Receiver<Status>,
@@ -141,12 +140,10 @@ async fn beat(
             }
             let status = status.borrow_and_update().clone();
             let request = request(&shared, &status, acknowledged.take());
-            (deadline(session), status.subscribed, send(&shared, request).await)
+            (status.subscribed, send(&shared, request).await)
         };
-        let Ok((next_expiry, subscribed, result)) = timeout_at(expiry, beat).await else {
-            if !shared.outlives_session() {
-                return shared.expired();
-            }
+        let Ok((subscribed, result)) = timeout_at(expiry, beat).await else {
+            shared.coordinator.forget();
             expiry = deadline(session);
             continue;
         };
@@ -154,9 +151,6 @@ async fn beat(
             Ok(response) => response,
             Err(error) if error.is_retriable() => {
                 tracing::debug!(%error, "a heartbeat failed");
-                if is_unattended(&error) {
-                    expiry = next_expiry;
-                }
                 pause = backoff.next_delay();
                 continue;
             }
@@ -183,7 +177,7 @@ async fn beat(
         // The broker does not reveal its session timeout, so assume that it lasts at least several of its heartbeat
         // intervals.
         session = settings.session_timeout.max(pause * 3);
-        expiry = next_expiry.max(deadline(pause * 2));
+        expiry = deadline(session);
     }
 }
 

@@ -33,7 +33,7 @@ pub(crate) struct GroupSettings {
     pub(crate) remote_assignor: Option<String>,
     pub(crate) rack: Option<String>,
     /// The configured `session.timeout.ms`. With KIP-848 the broker has its own session timeout, and this one is how long
-    /// the consumer keeps its partitions without a response.
+    /// the consumer waits for a response before it looks for the coordinator again.
     pub(crate) session_timeout: Duration,
     pub(crate) heartbeat_interval: Duration,
     pub(crate) max_poll_interval: Duration,

@@ -34,8 +34,8 @@ pub(super) struct Shared {
 pub(super) enum End {
     /// The membership ended because the application called `unsubscribe` or `close`.
     Departing,
-    /// The membership ended because its session expired or the coordinator removed the member. The consumer joins the group
-    /// again.
+    /// The membership ended because the coordinator removed the member, or the application stopped polling. The consumer
+    /// joins the group again.
     Lost,
     /// The membership ended with an error that a retry does not fix.
     Failed(Error),
@@ -142,17 +142,6 @@ impl Shared {
     /// Ends the membership locally. From now on commits fail, and partitions are lost instead of revoked.
     pub(super) fn expel(&self) {
         self.membership.send_modify(|membership| membership.generation = None);
-    }
-
-    /// Ends the membership because the coordinator was unreachable for a whole session timeout, and has probably reassigned
-    /// the partitions.
-    pub(super) fn expired(&self) -> End {
-        tracing::warn!(group = ?self.settings.group_id, "no response from the coordinator within the session timeout");
-        // Like librdkafka, keep a coordinator that was reachable but refused the heartbeats.
-        if self.coordinator.failure().is_some() {
-            self.coordinator.forget();
-        }
-        End::Lost
     }
 
     /// The timeout of one heartbeat. It is short enough to leave time for finding a new coordinator within

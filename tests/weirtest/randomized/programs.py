@@ -36,7 +36,7 @@ FIRST_STRANDING = 600
 ORACLE_S = 30
 # A client that waits at a deposed leader gets no error, and notices the new one only with its periodic refresh.
 COMMON = {"metadata.max.age.ms": 10_000}
-TIMEOUTS, RDKAFKA_TIMEOUTS = {"request.timeout.ms": 5000}, {"socket.timeout.ms": 5000}
+TIMEOUTS = {"request.timeout.ms": 5000}
 CONSUMER = {"auto.offset.reset": "earliest", "isolation.level": "read_committed"}
 
 
@@ -161,13 +161,10 @@ class Programs:
             return start(name, command, member | timeouts | {"group.id": CLIENT_PREFIX + name})
 
         self.oracle = consumer("kafka", ["java", *java, "both"], TIMEOUTS)
-        rdkafka_peer = [brokers.ROOT / "tests/client/rdkafka_peer.py", "consume"]
-        self.librdkafka = consumer("librdkafka", [sys.executable, *rdkafka_peer], RDKAFKA_TIMEOUTS)
-        self.python = consumer("python", [*python, *rdkafka_peer], RDKAFKA_TIMEOUTS)
         self.consumers = [
             consumer("rust", [peer, "consume"], TIMEOUTS),
             consumer("java", ["java", f"-javaagent:{java_package.assemble()}", *java, "consume"], TIMEOUTS),
-            self.python]
+            consumer("python", [*python, brokers.ROOT / "tests/client/rdkafka_peer.py", "consume"], {"socket.timeout.ms": 5000})]
         self.oracle_writer = Writer(self.oracle, self, is_checked=False)
         self.writer = Writer(start("writer", [peer, "write"], TIMEOUTS), self)
         transactional = {"transactional.id": "program", "transaction.timeout.ms": 10_000, "delivery.timeout.ms": 10_000, "default.api.timeout.ms": 10_000}
@@ -179,7 +176,7 @@ class Programs:
     def check_alive(self) -> None:
         for worker in self.workers:
             worker.lives()
-        for it in (*self.consumers, self.librdkafka, *(worker.program for worker in self.workers)):
+        for it in (*self.consumers, *(worker.program for worker in self.workers)):
             check(it.process.poll() is None, f"crash: {it} exited with {it.process.poll()}:\n{it.log.read_text(errors='replace')[-1500:]}")
 
     def _idle_partitions(self, since_s: float) -> list[int]:
@@ -188,23 +185,19 @@ class Programs:
         read = (self.history.writes[value] for _, value in list(self.oracle.records) if value.startswith(b"kafka/"))
         return sorted(set(INDEXES) - {it.partition.index for it in read if it.sent_s >= since_s})
 
-    def _keep_up(self, since_s: float, when: str, may_lack_coordinator: bool = False) -> None:
+    def _keep_up(self, since_s: float, when: str) -> None:
         """Whatever Kafka's client has achieved by now, weir's must achieve too."""
         places, written = self.oracle.places(), [index for index, at in self.oracle_writer.written_s.items() if at >= since_s]
-        due = dict.fromkeys(self.consumers, places)
-        if may_lack_coordinator:
-            # The Python consumer replaces librdkafka's, which gives its partitions up if its coordinator is silent for a session.
-            due[self.python] = places & self.librdkafka.places()
 
         def stalls() -> list[str]:
             self.check_alive()
-            found = [f"stalled consumer: {it} lacks {sorted(missing)[:3]}" for it in self.consumers if (missing := due[it] - it.places())]
+            found = [f"stalled consumer: {it} lacks {sorted(missing)[:3]}" for it in self.consumers if (missing := places - it.places())]
             return found + [f"stalled producer: {self.writer.program} in partition {it}" for it in written if self.writer.written_s[it] < since_s]
         self.eventually(stalls, when=when)
 
     def keep_up(self) -> None:
         """For a cluster that still has faults."""
-        self._keep_up(time.monotonic() - 2 * Writer.pause, "in which Kafka's client was ahead", may_lack_coordinator=True)
+        self._keep_up(time.monotonic() - 2 * Writer.pause, "in which Kafka's client was ahead")
 
     def expect_progress(self) -> None:
         """For a healthy cluster."""

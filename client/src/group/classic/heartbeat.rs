@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
 use weir_protocol::messages::HeartbeatRequest;
 
 use super::verdict;
 use crate::cluster::{Backoff, deadline};
-use crate::group::coordinator::is_unattended;
 use crate::group::shared::{End, Shared};
 use crate::{Error, ErrorCode, Result};
 
 /// Keeps one generation's session alive, and signals `rebalancing` when the coordinator asks the members to join again.
+/// Like Java's consumer, a member whose heartbeats fail for a whole session looks for its coordinator again, and keeps its
+/// partitions until the coordinator says otherwise.
 pub(super) async fn run(
     shared: Arc<Shared>,
     member_id: String,
@@ -34,14 +34,10 @@ pub(super) async fn run(
     loop {
         let beat = async {
             sleep(pause).await;
-            // Compute the session's expiry before sending the heartbeat, because the coordinator restarts its timer no
-            // earlier than now.
-            (deadline(settings.session_timeout), send(&shared, request.clone()).await)
+            send(&shared, request.clone()).await
         };
-        let Ok((next_expiry, result)) = timeout_at(expiry, beat).await else {
-            if !shared.outlives_session() {
-                return shared.expired();
-            }
+        let Ok(result) = timeout_at(expiry, beat).await else {
+            shared.coordinator.forget();
             expiry = deadline(settings.session_timeout);
             continue;
         };
@@ -53,22 +49,19 @@ pub(super) async fn run(
                 if let Some(end) = verdict(&shared, error.clone()) {
                     return end;
                 }
-                if is_unattended(&error) {
-                    expiry = next_expiry;
-                }
                 pause = shared.after_failed_heartbeat(error, &mut backoff).min(settings.heartbeat_interval);
                 continue;
             }
         }
         backoff.reset();
-        (expiry, pause) = (next_expiry, settings.heartbeat_interval);
+        (expiry, pause) = (deadline(settings.session_timeout), settings.heartbeat_interval);
     }
 }
 
 /// Completes when the coordinator has been silent for a session timeout. A JoinGroup may rightly take minutes, so without this
-/// a coordinator whose host died would go unnoticed for as long. `contact` is the time of the last response.
-pub(super) async fn probe(shared: &Shared, contact: &Mutex<Instant>) -> Error {
-    let (settings, started) = (&shared.settings, Instant::now());
+/// a coordinator whose host died would go unnoticed for as long.
+pub(super) async fn probe(shared: &Shared) -> Error {
+    let (settings, mut contact) = (&shared.settings, Instant::now());
     loop {
         sleep(settings.session_timeout / 3).await;
         let request = HeartbeatRequest {
@@ -78,19 +71,12 @@ pub(super) async fn probe(shared: &Shared, contact: &Mutex<Instant>) -> Error {
             ..Default::default()
         };
         match send(shared, request).await {
-            Err(error) if error.is_retriable() && !is_unattended(&error) => {
-                // A member that has not joined yet waits a whole session timeout in each attempt, because it has no
-                // partitions to lose.
-                let since = if shared.generation().is_some() {
-                    *contact.lock()
-                } else {
-                    started.max(*contact.lock())
-                };
-                if since.elapsed() >= settings.session_timeout {
+            Err(error) if error.is_retriable() => {
+                if contact.elapsed() >= settings.session_timeout {
                     return error;
                 }
             }
-            _ => *contact.lock() = Instant::now(),
+            _ => contact = Instant::now(),
         }
     }
 }

@@ -9,7 +9,6 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use tokio::sync::Notify;
-use tokio::time::Instant;
 use weir_protocol::messages::{LeaveGroupRequest, MemberIdentity};
 
 use self::join::Joined;
@@ -18,7 +17,6 @@ use super::shared::{End, Shared};
 use super::topics::TopicWatch;
 use super::{Assignor, rebalance};
 use crate::cluster::Backoff;
-use crate::group::coordinator::is_unattended;
 use crate::{Error, ErrorCode, Result, TopicPartition};
 
 /// Takes part in the group until the membership ends.
@@ -89,7 +87,6 @@ pub(super) async fn participate(
 
 /// Repeats JoinGroup and SyncGroup until they yield an assignment.
 async fn join(shared: &Shared, topics: &mut TopicWatch) -> Result<Joined, End> {
-    let contact = parking_lot::Mutex::new(Instant::now());
     let attempts = async {
         let mut backoff = Backoff::new(shared.cluster.config());
         loop {
@@ -98,25 +95,16 @@ async fn join(shared: &Shared, topics: &mut TopicWatch) -> Result<Joined, End> {
                     Ok(joined) => return Ok(joined),
                     Err(error) => error,
                 },
-                error = heartbeat::probe(shared, &contact) => error,
+                error = heartbeat::probe(shared) => error,
             };
             tracing::debug!(%error, "joining the group failed");
-            if is_unattended(&error) {
-                *contact.lock() = Instant::now();
-            }
             if error.code() == Some(ErrorCode::REBALANCE_IN_PROGRESS) {
-                *contact.lock() = Instant::now();
                 backoff.reset();
             } else if let Some(end) = verdict(shared, error.clone()) {
                 return Err(end);
             } else if !error.is_retriable() {
                 shared.after_refused_join(error, &mut backoff).await;
                 continue;
-            } else if shared.generation().is_some()
-                && contact.lock().elapsed() >= shared.settings.session_timeout
-                && !shared.outlives_session()
-            {
-                return Err(shared.expired());
             }
             backoff.wait().await;
         }
