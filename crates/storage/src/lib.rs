@@ -43,7 +43,7 @@ pub use fs::probe::probe_device;
 pub use fs::reserve::ReserveGuard;
 pub use fs::spool::Spool;
 pub use log::append::{AppendInfo, AppendOptions};
-pub use log::checked_read::CheckResources;
+pub use log::checked_read::{CheckResources, check_ahead};
 pub use log::cleaner::{CleanerBacklog, CleanerConfig, CleanerError, CleanerStats};
 pub use log::maintenance::{MovedLogStart, Retained};
 pub use log::partial::PartialBatch;

@@ -2,7 +2,8 @@
 //!
 //! The kernel reads ahead by less than one fetch of a partition, and only while a send reads the file. Alone, it leaves the
 //! disk idle while the socket is full, and the socket idle while the disk reads. Here, a reader that has missed the page cache
-//! and then continues in the same file gets a lead of a few MiB. Its later lookups and sends find everything cached.
+//! and then continues in the same file gets a lead of a few MiB. Its later lookups and sends find everything cached,
+//! and a consumer finds its batches checked.
 //!
 //! The loads are admitted as reads of their directory, and they stop while any other call waits there. They fill only the page
 //! cache, and the number of readers with a lead is limited, so that they do not evict each other's records.
@@ -11,7 +12,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use weir_storage::FileHandle;
+use weir_storage::{FileHandle, check_ahead};
 
 use super::disk::DiskQueues;
 
@@ -161,7 +162,11 @@ fn load(disk: &DiskQueues) {
         let file = step.file.upgrade().filter(|file| !file.is_cached(step.start, STEP_BYTES));
         let has_loaded = file.is_some_and(|file| {
             disk.page_cache.release_before(&file, step.position);
-            file.load(step.start, STEP_BYTES)
+            let has_loaded = file.load(step.start, STEP_BYTES);
+            if has_loaded {
+                check_ahead(disk.dir().disk(), &file, step.position..step.start + STEP_BYTES);
+            }
+            has_loaded
         });
         disk.prefetch.finish(&step, has_loaded);
     }

@@ -40,6 +40,11 @@ impl Unchecked {
         });
     }
 
+    /// The end of the checked range, where a batch begins.
+    pub(crate) fn checked_end(&self) -> Option<u64> {
+        Some(unpack(self.checked.load(Acquire))).filter(|it| !it.is_empty()).map(|it| it.end)
+    }
+
     /// Whether any byte of `range` is suspect.
     pub(crate) fn overlaps(&self, range: Range<u64>) -> bool {
         let (end, checked) =

@@ -4,7 +4,11 @@
 //!
 //! [`Unchecked`]: crate::fs::unchecked::Unchecked
 
+use std::ops::Range;
+
 use crate::error::StorageError;
+use crate::fs::disk::Disk;
+use crate::fs::file_handles::FileHandle;
 use crate::fs::no_wait;
 use crate::log::read::{FileRange, Isolation, LogRead};
 use crate::log::{Damage, Log};
@@ -15,6 +19,8 @@ use crate::segment::{LOG_SUFFIX, Segment};
 const MAX_CHECKED_BYTES: u64 = 16 << 20;
 /// A lookup that must not wait checks cached batches up to this size itself, so that a hung disk does not stop their readers.
 const MAX_INLINE_BYTES: u32 = 4 << 20;
+/// The buffer of [`check_ahead`], which is on the stack.
+const AHEAD_WINDOW_BYTES: usize = 32 << 10;
 
 /// What a check of batches needs from its caller.
 pub trait CheckResources {
@@ -23,6 +29,25 @@ pub trait CheckResources {
 
     /// Announces that `range` is read next, and may wait for the disk. Returns how many of its bytes need no further call.
     fn load(&self, range: &FileRange) -> u64;
+}
+
+/// If a consumer's check of `file` has ended within `loaded`, continues it there, so that the consumer's next reads need none. It stops
+/// before a fault or a gap in the offsets, and leaves those to the reads.
+pub fn check_ahead(disk: &Disk, file: &FileHandle, loaded: Range<u64>) {
+    let Some(start) = file.unchecked.checked_end().filter(|it| loaded.contains(it)) else { return };
+    let mut window = [0; AHEAD_WINDOW_BYTES];
+    let mut scanner = Scanner::new(disk, file, &mut window, start, u64::MAX).checking();
+    let mut expected = None;
+    while let Ok(Some(batch)) = scanner.next_batch()
+        && expected.is_none_or(|it| it == batch.header.base_offset)
+    {
+        // The CRC does not cover a batch's offset, so a batch passes only when the next one continues it.
+        file.unchecked.passed(start..batch.position);
+        if batch.end() > loaded.end || !scanner.has_valid_crc(&batch).unwrap_or(false) {
+            break;
+        }
+        expected = Some(batch.header.next_offset());
+    }
 }
 
 impl Log {
@@ -176,6 +201,43 @@ impl Log {
             Ok(is_valid) => Ok((!is_valid).then(|| "its CRC is wrong".to_owned())),
             Err(ScanError::Bad { reason, .. }) => Ok(Some(reason)),
             Err(ScanError::Io(error)) => Err(self.io_error("read", segment.base_offset, error)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use weir_protocol::records::{BatchBuilder, Codec};
+
+    use super::*;
+
+    #[test]
+    fn a_check_ahead_passes_no_damaged_batch() {
+        let mut builder = BatchBuilder::new(Codec::None);
+        builder.append(0, None, Some(b"value"), &[]).unwrap();
+        let batch = builder.build().unwrap();
+        let batches = Vec::from_iter((0..5i64).map(|offset| [&offset.to_be_bytes(), &batch[8..]].concat()));
+        let size = batch.len() as u64;
+        // The damaged byte, the end of the loaded bytes, and the batches that have passed. A batch's offset ends with its eighth byte.
+        for (damaged, loaded, passed) in [
+            (None, 5 * size, 4),
+            (None, 3 * size - 1, 2),
+            (Some(4 * size - 1), 5 * size, 3),
+            (Some(size + 7), 5 * size, 1),
+            (Some(3 * size + 7), 5 * size, 2),
+        ] {
+            let (mut bytes, mut file) = (batches.concat(), tempfile::tempfile().unwrap());
+            damaged.into_iter().for_each(|it| bytes[it as usize] ^= 0x40);
+            file.write_all(&bytes).unwrap();
+            let file = FileHandle::adopt(file, "segment".into());
+            file.note_miss(0);
+            check_ahead(&Disk::new(), &file, 0..loaded);
+            assert_eq!(file.unchecked.checked_end(), None, "no consumer reads the file");
+            file.unchecked.passed(0..size);
+            check_ahead(&Disk::new(), &file, 0..loaded);
+            assert_eq!(file.unchecked.checked_end(), Some(passed * size), "{damaged:?} {loaded}");
         }
     }
 }
