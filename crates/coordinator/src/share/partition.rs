@@ -6,6 +6,8 @@
 //!
 //! Methods that add runs first ask `grow` whether the partition may take a number of bytes.
 
+use std::ops::Range;
+
 use weir_protocol::messages::ErrorCode;
 
 use super::state::{DeliveryState, combine};
@@ -149,6 +151,11 @@ impl Run {
         self.state == State::Available && self.unwritten == 0
     }
 
+    /// Whether the run waits for a delivery, a dead letter or a write.
+    fn is_open(&self) -> bool {
+        matches!(self.state, State::Available | State::Archiving { .. }) || self.unwritten > 0
+    }
+
     fn is_held_by(&self, member: u64) -> bool {
         matches!(self.state, State::Acquired { owner, .. } if owner == member)
     }
@@ -203,6 +210,9 @@ impl Run {
 pub struct SharePartition {
     start_offset: i64,
     runs: Vec<Run>,
+    /// A range of offsets that covers all open runs, and all that have changed since [`Self::coalesce`]. An acknowledgement reads only
+    /// these runs, however many others are locked or finished.
+    open: Range<i64>,
     version: u64,
     written: u64,
 }
@@ -211,8 +221,13 @@ impl SharePartition {
     /// Restores a share partition from its stored state batches, which are untrusted. If `start_offset` differs from the
     /// stored one, the change is written to the share coordinator.
     pub fn new(stored: &ShareState, start_offset: i64) -> Self {
-        let mut partition =
-            SharePartition { start_offset: start_offset.max(0), runs: Vec::new(), version: 0, written: 0 };
+        let mut partition = SharePartition {
+            start_offset: start_offset.max(0),
+            runs: Vec::new(),
+            open: 0..i64::MAX,
+            version: 0,
+            written: 0,
+        };
         for batch in combine(&stored.batches, start_offset) {
             partition.extend_to(batch.first_offset);
             let mut run = Run {
@@ -260,7 +275,7 @@ impl SharePartition {
         let end = self.end_offset();
         let fresh = Run::fresh(end, end.saturating_add(self.free_locks(settings)));
         let (mut wanted, mut left) = (None, max_records);
-        for run in self.runs.iter().chain([&fresh]).filter(|run| run.is_available()) {
+        for run in self.runs[self.open_indexes()].iter().chain([&fresh]).filter(|run| run.is_available()) {
             let count = run.len().min(left);
             if count <= 0 {
                 break;
@@ -440,6 +455,7 @@ impl SharePartition {
         for run in self.runs.iter_mut().filter(|run| is_released(run)) {
             run.settle(RELEASE, settings, &mut self.version);
         }
+        self.touch(0, i64::MAX);
         self.coalesce();
     }
 
@@ -464,7 +480,7 @@ impl SharePartition {
 
     /// The first range of records that is ready to be written to the dead-letter topic.
     pub fn next_dead_letters(&self) -> Option<StateBatch> {
-        self.runs
+        self.runs[self.open_indexes()]
             .iter()
             .find(|run| matches!(run.state, State::Archiving { .. }) && run.unwritten == 0)
             .map(|run| run.to_batch())
@@ -516,10 +532,11 @@ impl SharePartition {
     pub fn unwritten(&self) -> Option<ShareState> {
         (!self.is_written(self.version)).then(|| {
             let done: i64 = self.runs.iter().filter(|run| run.is_done()).map(Run::len).sum();
+            let changed = self.runs[self.open_indexes()].iter().filter(|run| run.unwritten > 0);
             ShareState {
                 start_offset: self.start_offset,
                 delivery_complete_count: done.try_into().unwrap_or(i32::MAX),
-                batches: self.runs.iter().filter(|run| run.unwritten > 0).map(|run| run.to_batch()).collect(),
+                batches: changed.map(|run| run.to_batch()).collect(),
                 ..Default::default()
             }
         })
@@ -528,14 +545,29 @@ impl SharePartition {
     /// Records that the share coordinator has committed the update of `version`.
     pub fn written(&mut self, version: u64) {
         self.written = version;
-        self.runs.iter_mut().filter(|run| run.unwritten <= version).for_each(|run| run.unwritten = 0);
+        let open = self.open_indexes();
+        self.runs[open].iter_mut().filter(|run| run.unwritten <= version).for_each(|run| run.unwritten = 0);
         self.coalesce();
     }
 
     fn extend_to(&mut self, end: i64) {
         if end > self.end_offset() {
+            self.touch(self.end_offset(), end);
             self.runs.push(Run::fresh(self.end_offset(), end));
         }
+    }
+
+    fn touch(&mut self, first: i64, end: i64) {
+        self.open = if self.open.is_empty() {
+            first..end
+        } else {
+            self.open.start.min(first)..self.open.end.max(end)
+        };
+    }
+
+    fn open_indexes(&self) -> Range<usize> {
+        let first = self.index_of(self.open.start);
+        first..first + self.runs[first..].partition_point(|run| run.first < self.open.end)
     }
 
     fn index_of(&self, offset: i64) -> usize {
@@ -552,9 +584,14 @@ impl SharePartition {
         index + 1
     }
 
-    /// Splits the in-flight offset ranges at `first` and `end`, and returns the indexes of the ranges between them.
-    fn split(&mut self, first: i64, end: i64) -> std::ops::Range<usize> {
-        if first < end { self.split_at(first)..self.split_at(end) } else { 0..0 }
+    /// Splits the in-flight offset ranges at `first` and `end`, and returns the indexes of the ranges between them, which the caller
+    /// may change.
+    fn split(&mut self, first: i64, end: i64) -> Range<usize> {
+        if first >= end {
+            return 0..0;
+        }
+        self.touch(first, end);
+        self.split_at(first)..self.split_at(end)
     }
 
     /// Advances the start offset past finished records, and merges adjacent offset ranges that have the same state.
@@ -562,13 +599,21 @@ impl SharePartition {
         let done = self.runs.iter().take_while(|run| run.is_done()).count();
         self.start_offset = self.runs.drain(..done).next_back().map_or(self.start_offset, |run| run.end);
         let kind = |run: &Run| (run.state, run.deliveries, run.delivered_with, run.unwritten == 0);
-        self.runs.dedup_by(|next, run| {
-            let is_same = kind(next) == kind(run);
-            if is_same {
+        let open = self.open_indexes();
+        let (mut kept, end) = (open.start.saturating_sub(1), self.runs.len().min(open.end + 1));
+        for index in kept + 1..end {
+            let (next, run) = (self.runs[index], &mut self.runs[kept]);
+            if kind(&next) == kind(run) {
                 (run.end, run.unwritten) = (next.end, run.unwritten.max(next.unwritten));
+            } else {
+                kept += 1;
+                self.runs[kept] = next;
             }
-            is_same
-        });
+        }
+        self.runs.drain(end.min(kept + 1)..end);
+        let mut open = self.runs[self.open_indexes()].iter().filter(|run| run.is_open());
+        self.open = open.next().map_or(0..0, |first| first.first..open.next_back().unwrap_or(first).end);
+        debug_assert!(self.runs.iter().all(|run| !run.is_open() || self.open.contains(&run.first)));
         self.runs.shrink_to(2 * (self.runs.len() + RUNS_PER_BATCH));
     }
 }
