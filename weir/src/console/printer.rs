@@ -19,6 +19,8 @@ use super::unread::Unread;
 
 /// Linux's `PIPE_BUF`. A pipe accepts a write of up to this size whole or not at all, so a blocked write has printed nothing.
 const ATOMIC_WRITE_BYTES: usize = 4096;
+/// A regular file has no reader that could block a write.
+const FILE_WRITE_BYTES: usize = 128 << 10;
 /// How often a wait checks whether the pipe's reader has taken more, of which there is no notification.
 const READER_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -72,10 +74,12 @@ impl Printer {
         let unread = if commits { Unread::of(&file)? } else { None };
         let state = Mutex::new(State { remaining: limit, unread, ..State::default() });
         let shared = Arc::new(Shared { state, has_work: Condvar::new(), has_progressed: Notify::new() });
+        let write_bytes = if file.metadata()?.is_file() { FILE_WRITE_BYTES } else { ATOMIC_WRITE_BYTES };
         let mut output = Output {
             file,
+            write_bytes,
             written_bytes: 0,
-            buffer: Vec::with_capacity(ATOMIC_WRITE_BYTES),
+            buffer: Vec::with_capacity(write_bytes),
             complete_bytes: 0,
             record_ends: Vec::new(),
             shared: Arc::clone(&shared),
@@ -182,6 +186,8 @@ impl Printer {
 /// A buffered standard output that ends each write at the end of a record, unless the record is larger than the buffer.
 struct Output {
     file: File,
+    /// The limit of `buffer`.
+    write_bytes: usize,
     written_bytes: u64,
     buffer: Vec<u8>,
     /// The length of the prefix of `buffer` that ends at a record boundary.
@@ -207,23 +213,37 @@ impl Output {
             }
         }
     }
-}
 
-impl Write for Output {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.buffer.len() + bytes.len() > ATOMIC_WRITE_BYTES {
-            self.flush()?;
-        }
-        if self.buffer.len() + bytes.len() > ATOMIC_WRITE_BYTES {
+    /// Takes bytes for which the buffer has no space.
+    #[cold]
+    fn overflow(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.flush()?;
+        if self.buffer.len() + bytes.len() > self.write_bytes {
             self.written_bytes += write_blocking(&self.file, &self.buffer)?;
             self.buffer.clear();
         }
-        if bytes.len() > ATOMIC_WRITE_BYTES {
+        if bytes.len() > self.write_bytes {
             self.written_bytes += write_blocking(&self.file, bytes)?;
         } else {
             self.buffer.extend_from_slice(bytes);
         }
-        Ok(bytes.len())
+        Ok(())
+    }
+}
+
+impl Write for Output {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_all(bytes).map(|()| bytes.len())
+    }
+
+    /// JSON calls this twice for each escaped character.
+    #[inline]
+    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if self.buffer.len() + bytes.len() > self.write_bytes {
+            return self.overflow(bytes);
+        }
+        self.buffer.extend_from_slice(bytes);
+        Ok(())
     }
 
     /// Writes the completely formatted records to the output, and keeps a partial one in the buffer.
