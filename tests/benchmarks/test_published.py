@@ -18,6 +18,7 @@ SHORT = {
     "cargo-install": (30, f"{ONE_TURN} --warm-up 2 --seconds 0.5"),
     "durability": (150, f"{ONE_TURN} --warm-up 2 --seconds 0.3"),
     "run": (180, f"{ONE_TURN} --pieces 1"),
+    "features": (600, ONE_TURN),
     "replication": (90, f"{ONE_TURN} --warm-up 1 --seconds 0.3 --pace 0.2 --touch-mib 64"),
     "replay": (220, "--short"),
     "replay-tuned": (90, "--short"),
