@@ -1,11 +1,13 @@
 #!/usr/bin/env python3
 """Measures the figures of the README and of docs/reference/performance.md, stores them in bench/figures.json, and writes both pages' tables.
 
-    all.py --list          the steps, with their expected minutes and commands
-    all.py                 every step whose figures are not from this build and machine, so a second call resumes the first
-    all.py --extra         the same with the extra steps, which measure further cases in which weir is worse; a release needs them
-    all.py run doctor      these steps, even if they have such figures
+    all.py --list          the steps that are due, with their expected minutes and commands
+    all.py                 those steps, apart from the ones that this build has completed on this machine, so a second call resumes the first
+    all.py run doctor      these steps, even if they are not due or are completed
     all.py --tables        measures nothing: writes the tables after a change of published/tables.md
+
+A step is due if the README shows its figures, or if the code that it measures has changed since they were measured. The README's steps come first,
+and a step that would exceed --minutes is left out. Any other figure stays, with the name of its build.
 
 A step that fails keeps its earlier figures. One that misses a gate is published, because its figures are true.
 The exit code is 1 if a step fails or misses a gate, or else 3 if a gate is undecided. A step that was measured earlier counts with its stored verdict."""
@@ -69,11 +71,23 @@ def publish(root: Path, name: str, recorded: dict[str, float], build: store.Buil
     pages.write(root)
 
 
+def due_steps(root: Path, minutes: int) -> dict[str, Step]:
+    """Prints those that do not fit."""
+    entries, in_readme, due = store.load(root), pages.steps_of((root / pages.README).read_text("utf-8")), dict[str, Step]()
+    for name, step in sorted(STEPS.items(), key=lambda it: it[0] not in in_readme):
+        if name in in_readme or name not in entries or store.has_changed(step.sources, entries[name]["build"]):
+            if sum(it.minutes for it in due.values()) + step.minutes <= minutes:
+                due[name] = step
+            else:
+                print(f"{name} is due, but its {step.minutes} minutes do not fit, so it keeps its figures.")
+    return due
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("steps", nargs="*", metavar="STEP")
     parser.add_argument("--list", action="store_true")
-    parser.add_argument("--extra", action="store_true")
+    parser.add_argument("--minutes", type=int, default=180, help="the limit of the due steps' expected minutes (default %(default)s)")
     parser.add_argument("--tables", action="store_true")
     parser.add_argument("--binary", type=Path, default=brokers.BINARY, metavar="FILE", help="default: WEIR_BIN, or target/release/weir")
     parser.add_argument("--kind", help="what the pages call the build, such as packaged (default: the name of the binary's directory)")
@@ -83,14 +97,15 @@ def main() -> int:
     options = parser.parse_intermixed_args()
     if unknown := [name for name in options.steps if name not in STEPS]:
         parser.error(f"unknown step {unknown[0]}: choose from {', '.join(STEPS)}")
-    steps = {name: STEPS[name] for name in options.steps or STEPS if options.steps or options.extra or not STEPS[name].is_extra}
-    root, binaries = options.root.absolute(), {name: (options.plain if it.is_plain else options.binary).absolute() for name, it in steps.items()}
+    root = options.root.absolute()
+    if options.tables:
+        pages.write(root)
+        return 0
+    steps = {name: STEPS[name] for name in options.steps} or due_steps(root, options.minutes)
+    binaries = {name: (options.plain if it.is_plain else options.binary).absolute() for name, it in steps.items()}
     if options.list:
         measure.print_table([["step", "minutes", "command"], *([name, it.minutes, f"bench/{it.command}"] for name, it in steps.items())])
         print(f"These steps take about {sum(it.minutes for it in steps.values())} minutes on two cores.")
-        return 0
-    if options.tables:
-        pages.write(root)
         return 0
     files = (path for name, binary in binaries.items() for path in (binary, *map(binary.with_name, steps[name].needs)))
     if missing := {str(it) for it in files if not it.is_file()}:

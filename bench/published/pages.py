@@ -7,7 +7,8 @@ from published import store
 from published.steps import STEPS
 from published.store import Entry
 
-PAGES = ("README.md", "docs/reference/performance.md")
+README = "README.md"
+PAGES = (README, "docs/reference/performance.md")
 BLOCKS: dict[str, str] = dict(re.findall(r"^## (\S+)\n\n(.*?)\n(?=\n## |\Z)", Path(__file__).with_name("tables.md").read_text("utf-8"),
                                          re.MULTILINE | re.DOTALL))
 # The block that names the builds and machines of a page's other blocks.
@@ -41,12 +42,15 @@ def sources(steps: set[str], entries: dict[str, Entry]) -> str:
     return "\n".join([*lines, f"- {main} gave all other figures" + (f", and some of those for: {'; '.join(shared)}." if shared else ".")])
 
 
-def generate(page: str, entries: dict[str, Entry]) -> str:
-    steps = {step for _, name, _ in MARKED.findall(page) if name != SOURCES for step, _, _ in FIGURE.findall(BLOCKS[name])}
+def steps_of(page: str) -> set[str]:
+    """The steps whose figures the page shows."""
+    return {step for _, name, _ in MARKED.findall(page) if name != SOURCES for step, _, _ in FIGURE.findall(BLOCKS[name])}
 
+
+def generate(page: str, entries: dict[str, Entry]) -> str:
     def block(name: str) -> str:
         if name == SOURCES:
-            return sources(steps, entries)
+            return sources(steps_of(page), entries)
         return FIGURE.sub(lambda it: formatted(entries[it[1]]["figures"][it[2]], it[3]), BLOCKS[name])
     return MARKED.sub(lambda it: f"{it[1]}\n{block(it[2])}\n\n{it[3]}", page)
 

@@ -6,7 +6,7 @@ import os
 import platform
 import re
 import subprocess
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import TypedDict
 
@@ -52,6 +52,12 @@ def build_of(binary: Path, libraries: Iterable[str], kind: str) -> Build:
     head = subprocess.run(["git", "rev-parse", "--short=8", "HEAD"], cwd=Path(__file__).parent, capture_output=True, text=True, check=False)
     version = subprocess.check_output([binary, "--version"], text=True).split()[1]
     return Build(version=version, kind=kind, commit=head.stdout.strip() or None, sha256=digest.hexdigest())
+
+
+def has_changed(sources: Sequence[str], since: Build) -> bool:
+    """Whether this checkout differs from that build's commit in one of the paths. It does if the clone lacks that commit."""
+    command = ["git", "diff", "--quiet", since["commit"] or "unknown", "--", *sources]
+    return bool(sources) and subprocess.run(command, cwd=Path(__file__).parents[2], capture_output=True, check=False).returncode != 0
 
 
 def this_machine() -> str:

@@ -76,11 +76,14 @@ def test_a_second_call_prints_and_counts_the_stored_verdict(measure, capsys, end
     assert f"{command.Verdict(code)}, measured earlier" in capsys.readouterr().out
 
 
-def test_an_extra_step_runs_only_on_request(root, measure):
-    command.STEPS[STEP] = command.STEPS[STEP]._replace(is_extra=True)
-    before = contents(root)
-    assert (measure("sys.exit(9)"), contents(root)) == (0, before)
-    assert [measure("sys.exit(9)", "--extra"), measure("sys.exit(9)", STEP)] == [1, 1]
+@pytest.mark.parametrize(("name", "sources", "minutes", "is_due"), [
+    (STEP, (), 4, True), (STEP, (), 3, False), ("seeks", ("missing",), 4, False), ("seeks", ("missing", "client"), 4, True), ("seeks", (), 4, False)])
+def test_a_step_is_due_for_the_readme_or_for_changed_code_while_there_is_time(root, monkeypatch, name, sources, minutes, is_due):
+    entries = store.load(root)
+    entries[name]["build"]["commit"] = "4f6cc09e"
+    store.save(root, entries)
+    monkeypatch.setattr(command, "STEPS", {name: command.STEPS[name]._replace(sources=sources)})
+    assert list(command.due_steps(root, minutes)) == [name] * is_due
 
 
 @pytest.mark.parametrize(("failed_records", "code"), [(0, 0), (5, 1)])
