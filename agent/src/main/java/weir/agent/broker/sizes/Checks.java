@@ -31,6 +31,8 @@ final class Checks implements Handler {
     private static final int RECORD_ERROR_BYTES = 100;
     /** The response has the message as an object, as bytes and in its buffer. */
     private static final int LISTED_ERROR_BYTES = 600;
+    /** Any record can make Kafka's list of them grow by half, which allocates about this part of the records' own bytes at once. */
+    private static final int LIST_GROWTH_DIVISOR = 16;
     private static final int ERRORS_PER_CHECK = 1000;
     /** For a key that is not ASCII, the JDK tries one byte for each character, then two, and then trims the array. */
     private static final int DECODED_KEY_FACTOR = 5;
@@ -220,7 +222,7 @@ final class Checks implements Handler {
         boolean isDue = work.large == null ? work.bytes() + bytes >= largeBytes
             : bytes >= stepBytes || Math.abs(work.bytes() - work.large.countedBytes) >= stepBytes;
         if (isDue) {
-            largeWorks.admit(work, bytes);
+            largeWorks.admit(work, bytes + work.objectBytes / LIST_GROWTH_DIVISOR);
         }
     }
 }
