@@ -178,7 +178,14 @@ async fn attempts(shared: &Shared, offsets: &Offsets, kind: Kind, last: &mut Opt
             return Err(failed(is_joining.then_some(ErrorCode::REBALANCE_IN_PROGRESS)));
         }
         let identity = used.metadata(&shared.settings);
-        let Err(error) = commit_once(&shared.coordinator, &identity, offsets).await else { return Ok(()) };
+        // A request on a dead connection must not delay the next join. If it still arrives, the coordinator refuses its generation.
+        let expelled = async { drop(changes.wait_for(|now| now.generation.is_none()).await) };
+        let result = tokio::select! {
+            biased;
+            result = commit_once(&shared.coordinator, &identity, offsets) => result,
+            () = expelled, if used.is_subscribed => return Err(failed(None)),
+        };
+        let Err(error) = result else { return Ok(()) };
         let code = error.code();
         if used.is_subscribed && code.is_some_and(is_about_membership) {
             // A rebalance runs in the background, so it must not fail a commit of partitions that stay with this member.

@@ -209,6 +209,21 @@ async fn an_expelled_member_loses_its_partitions_and_claims_none() {
     }
 }
 
+#[tokio::test]
+async fn a_commit_without_a_response_ends_with_the_membership() {
+    let cluster = cluster();
+    let member = joined(&cluster, &["enable.auto.commit=false"]).await;
+    cluster.intercept(ApiKey::OffsetCommit, |_| Action::Stall);
+    let expel = async {
+        wait_until("the commit is sent", || cluster.count(ApiKey::OffsetCommit) == 1).await;
+        cluster.intercept_once(ApiKey::Heartbeat, refuse_heartbeat(ErrorCode::UNKNOWN_MEMBER_ID));
+    };
+    let offsets = offsets(1);
+    let (result, ()) = tokio::join!(member.consumer.commit_offsets(&offsets), expel);
+    assert!(matches!(result, Err(Error::CommitFailed { code: None, .. })), "{result:?}");
+    assert_eq!(cluster.count(ApiKey::OffsetCommit), 1);
+}
+
 fn last_subscription(cluster: &Cluster) -> ConsumerProtocolSubscription {
     let join: JoinGroupRequest = cluster.requests(ApiKey::JoinGroup).last().unwrap().decode();
     ConsumerProtocolSubscription::decode(&mut Reader::new(&join.protocols[0].metadata[2..], 1 << 20), 3)
