@@ -5,8 +5,8 @@
 //! later, and a file that never missed the cache, is not suspect.
 
 use std::ops::Range;
-use std::sync::atomic::Ordering::{AcqRel, Acquire};
-use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Release};
+use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64};
 
 /// The positions in a segment fit in 32 bits.
 #[derive(Debug, Default)]
@@ -15,6 +15,8 @@ pub(crate) struct Unchecked {
     below: AtomicU32,
     /// The start of the checked range in the high half, and its end in the low half.
     checked: AtomicU64,
+    /// The offset after the batch that last extended the checked range.
+    next_offset: AtomicI64,
 }
 
 fn clamp(position: u64) -> u32 {
@@ -32,17 +34,21 @@ impl Unchecked {
         self.below.load(Acquire) > 0
     }
 
-    /// Records that the batches in `range` are intact.
-    pub(crate) fn passed(&self, range: Range<u64>) {
+    /// Records that the batches in `range` are intact, and that `next_offset` follows them.
+    pub(crate) fn passed(&self, range: Range<u64>, next_offset: i64) {
         self.update(|checked| match range.start <= checked.end && checked.start <= range.end {
             true => checked.start.min(range.start)..checked.end.max(range.end),
             false => range.clone(),
         });
+        if !range.is_empty() && unpack(self.checked.load(Acquire)).end == range.end {
+            self.next_offset.store(next_offset, Release);
+        }
     }
 
-    /// The end of the checked range, where a batch begins.
-    pub(crate) fn checked_end(&self) -> Option<u64> {
-        Some(unpack(self.checked.load(Acquire))).filter(|it| !it.is_empty()).map(|it| it.end)
+    /// The end of the checked range, and the offset that is expected there. After a miss, no batch may begin at that position.
+    pub(crate) fn next(&self) -> Option<(u64, i64)> {
+        let checked = unpack(self.checked.load(Acquire));
+        (!checked.is_empty()).then(|| (checked.end, self.next_offset.load(Acquire)))
     }
 
     /// Whether any byte of `range` is suspect.
@@ -74,8 +80,10 @@ mod tests {
         assert!(!file.overlaps(0..100));
         file.missed(50, 100);
         assert_eq!([0..10, 90..110, 100..110].map(|it| file.overlaps(it)), [true, true, false]);
-        file.passed(10..40);
-        file.passed(40..100);
+        file.passed(10..40, 4);
+        file.passed(40..100, 10);
+        file.passed(10..20, 2);
+        assert_eq!(file.next(), Some((100, 10)));
         assert_eq!([9..20, 10..110].map(|it| file.overlaps(it)), [true, false]);
         file.missed(60, 110);
         assert_eq!([10..60, 10..61, 100..110].map(|it| file.overlaps(it)), [false, true, true]);

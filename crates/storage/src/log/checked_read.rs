@@ -34,19 +34,17 @@ pub trait CheckResources {
 /// If a consumer's check of `file` has ended within `loaded`, continues it there, so that the consumer's next reads need none. It stops
 /// before a fault or a gap in the offsets, and leaves those to the reads.
 pub fn check_ahead(disk: &Disk, file: &FileHandle, loaded: Range<u64>) {
-    let Some(start) = file.unchecked.checked_end().filter(|it| loaded.contains(it)) else { return };
+    let Some((start, mut expected)) = file.unchecked.next().filter(|(it, _)| loaded.contains(it)) else {
+        return;
+    };
     let mut window = [0; AHEAD_WINDOW_BYTES];
-    let mut scanner = Scanner::new(disk, file, &mut window, start, u64::MAX).checking();
-    let mut expected = None;
+    let mut scanner = Scanner::new(disk, file, &mut window, start, loaded.end).checking();
     while let Ok(Some(batch)) = scanner.next_batch()
-        && expected.is_none_or(|it| it == batch.header.base_offset)
+        && batch.header.base_offset == expected
+        && scanner.has_valid_crc(&batch).unwrap_or(false)
     {
-        // The CRC does not cover a batch's offset, so a batch passes only when the next one continues it.
-        file.unchecked.passed(start..batch.position);
-        if batch.end() > loaded.end || !scanner.has_valid_crc(&batch).unwrap_or(false) {
-            break;
-        }
-        expected = Some(batch.header.next_offset());
+        expected = batch.header.next_offset();
+        file.unchecked.passed(start..batch.end(), expected);
     }
 }
 
@@ -152,7 +150,7 @@ impl Log {
                 }
                 // A client drops the partial batch at the end.
                 Ok(_) => {
-                    file.unchecked.passed(start..position);
+                    file.unchecked.passed(start..position, expected);
                     return Ok(range.length);
                 }
                 Err(ScanError::Bad { reason, .. }) => reason,
@@ -163,7 +161,7 @@ impl Log {
             damage =
                 Some(Damage { segment_base_offset, position, first_offset: expected, end_offset, reason });
         }
-        file.unchecked.passed(start..position);
+        file.unchecked.passed(start..position, expected);
         if let Some(damage) = damage {
             self.record_corruption(damage.clone());
             if position == start {
@@ -222,11 +220,11 @@ mod tests {
         let size = batch.len() as u64;
         // The damaged byte, the end of the loaded bytes, and the batches that have passed. A batch's offset ends with its eighth byte.
         for (damaged, loaded, passed) in [
-            (None, 5 * size, 4),
+            (None, 5 * size, 5),
             (None, 3 * size - 1, 2),
             (Some(4 * size - 1), 5 * size, 3),
             (Some(size + 7), 5 * size, 1),
-            (Some(3 * size + 7), 5 * size, 2),
+            (Some(3 * size + 7), 5 * size, 3),
         ] {
             let (mut bytes, mut file) = (batches.concat(), tempfile::tempfile().unwrap());
             damaged.into_iter().for_each(|it| bytes[it as usize] ^= 0x40);
@@ -234,10 +232,10 @@ mod tests {
             let file = FileHandle::adopt(file, "segment".into());
             file.note_miss(0);
             check_ahead(&Disk::new(), &file, 0..loaded);
-            assert_eq!(file.unchecked.checked_end(), None, "no consumer reads the file");
-            file.unchecked.passed(0..size);
+            assert_eq!(file.unchecked.next(), None, "no consumer reads the file");
+            file.unchecked.passed(0..size, 1);
             check_ahead(&Disk::new(), &file, 0..loaded);
-            assert_eq!(file.unchecked.checked_end(), Some(passed * size), "{damaged:?} {loaded}");
+            assert_eq!(file.unchecked.next(), Some((passed * size, passed as i64)), "{damaged:?} {loaded}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Recognizes a log that was once compacted when neither its settings nor the cleaner checkpoint say so.
 //!
 //! The sign is a forward gap inside a segment, between batches with valid CRCs, after which offsets keep increasing.
-//! A corrupt base offset makes the following batch go back instead. A gap at the end of a segment proves nothing,
+//! Corrupt base offsets make the following batch go back instead. A gap at the end of a segment proves nothing,
 //! because a truncated file has one too.
 
 use std::io;
@@ -13,7 +13,7 @@ use crate::log::Log;
 use crate::log::recovery::Loader;
 use crate::segment::Segment;
 use crate::segment::index_file::Place;
-use crate::segment::scan::{LOOKUP_WINDOW_BYTES, ScanError, Scanner};
+use crate::segment::scan::{LOOKUP_WINDOW_BYTES, ScanError, Scanner, StoredBatch};
 
 fn was_compacted(segment: &Segment, place: Place<'_>, next_base: Option<i64>) -> io::Result<bool> {
     let handle = segment.handle(place, Access::Read)?;
@@ -37,16 +37,33 @@ fn has_valid_gap(
     let mut previous = None;
     while let Some(batch) = scanner.next_batch()? {
         if batch.is_v2() && batch.header.base_offset != expected {
-            let following = scanner.next_batch()?.map(|next| next.header.base_offset).or(next_base);
+            let next = scanner.next_batch()?;
+            let following = next.map(|next| next.header.base_offset).or(next_base);
             return Ok(batch.header.base_offset > expected
                 && following.is_some_and(|offset| offset > batch.header.last_offset())
                 && next_base.is_none_or(|offset| offset > batch.header.last_offset())
                 && scanner.has_valid_crc(&batch)?
-                && previous.map_or(Ok(true), |previous| scanner.has_valid_crc(&previous))?);
+                && previous.map_or(Ok(true), |previous| scanner.has_valid_crc(&previous))?
+                && !next.map_or(Ok(false), |next| ends_backward(scanner, next))?);
         }
         (expected, previous) = (batch.header.next_offset(), Some(batch));
     }
     Ok(false)
+}
+
+/// Whether the batches that continue `last` without a gap are followed by an earlier offset. Several of them are misplaced then.
+fn ends_backward(scanner: &mut Scanner<'_>, mut last: StoredBatch) -> Result<bool, ScanError> {
+    loop {
+        match scanner.next_batch() {
+            Ok(Some(next)) if next.header.base_offset == last.header.next_offset() => last = next,
+            // A torn batch proves nothing.
+            Ok(Some(next)) if next.header.base_offset < last.header.next_offset() => {
+                return Ok(scanner.has_valid_crc(&last)? && scanner.has_valid_crc(&next)?);
+            }
+            Ok(_) | Err(ScanError::Bad { .. }) => return Ok(false),
+            Err(error) => return Err(error),
+        }
+    }
 }
 
 impl Loader<'_> {

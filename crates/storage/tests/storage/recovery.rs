@@ -662,6 +662,13 @@ fn a_once_compacted_log_keeps_its_records_without_any_checkpoint() {
 }
 
 #[test]
+fn several_misplaced_batches_are_no_sign_of_compaction() {
+    let (home, batch) = (Home::default(), Batch::new(1, 5000, NOW));
+    home.write_segment(0, &[0, 1, 7, 8, 9, 5, 6].map(|offset| batch.stored(offset, 0)).concat());
+    assert_eq!(home.open(false).log_end_offset().get(), 2);
+}
+
+#[test]
 fn retention_keeps_fresh_records_after_a_power_cut_shortened_the_time_index() {
     const OLD: i64 = NOW - 30 * 86_400_000;
     for kept_entries in [0, 1] {
