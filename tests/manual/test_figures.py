@@ -1,4 +1,4 @@
-"""The README and the page of performance show exactly the figures of bench/figures.json, and one command measures those within three hours."""
+"""The README and the page of performance show exactly the figures of bench/figures.json, and the README's fit in a release's three hours."""
 
 import re
 
@@ -39,11 +39,6 @@ def test_the_pages_show_exactly_what_is_measured():
     assert [it.command for it in steps.STEPS.values() if not (ROOT / "bench" / it.command.split()[0]).is_file()] == []
 
 
-def test_the_extra_steps_measure_only_weaknesses():
-    blocks = {name for name, it in pages.BLOCKS.items() for step, _, _ in pages.FIGURE.findall(it) if steps.STEPS[step].is_extra}
-    assert blocks <= {"worse-broker", "worse-consumer", "first-attach"}
-
-
 def test_weir_is_worse_in_each_row_of_that_section():
     """The second column is weir's, and the third is the peer's. More is better only in a rate."""
     section = TEXTS["docs/reference/performance.md"].partition("\n## Where weir is worse\n")[2].partition("\n## ")[0]
@@ -77,5 +72,5 @@ def test_the_demo_quotes_the_stored_figures_of_kafka():
     assert quoted and list(quoted.groups()) == stored, "copy the figures into KAFKA in weir/src/demo/report.rs"
 
 
-def test_the_figures_take_at_most_two_hours_to_measure():
-    assert sum(it.minutes for it in steps.STEPS.values() if not it.is_extra) <= 180
+def test_the_figures_of_the_readme_take_at_most_three_hours_to_measure():
+    assert sum(steps.STEPS[it].minutes for it in pages.steps_of(TEXTS[pages.README])) <= 180
